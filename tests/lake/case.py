@@ -24,6 +24,7 @@ def refuse_constant(word: str) -> NoReturn:
 
 class Case(unittest.TestCase):
     NODES: ClassVar[tuple[int, ...]] = (1,)
+    SETTINGS: ClassVar[tuple[str, ...]] = ()
     cluster: ClassVar[Cluster]
     home: ClassVar[Path]
 
@@ -31,6 +32,8 @@ class Case(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.home = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="floe-lake-")))
         cls.cluster = Cluster(floe_binary(), cls.home, BASE_PORT)
+        (cls.home / "bucket").mkdir()
+        cls.cluster.settings += [setting.format(home=cls.home) for setting in cls.SETTINGS]
         cls.addClassCleanup(cls.cluster.end)
         cls.cluster.start(*cls.NODES, seeds=cls.NODES)
 

@@ -34,6 +34,7 @@ class Catalog(ExportCase):
 
         table.spark("delete from {t} where floe_key = 'ann'")
         table.maintain("expire_snapshots", ", older_than => timestamp '2200-01-01', retain_last => 1")
+        table.maintain("remove_orphan_files", ", prefix_listing => true")
         self.assertFalse(table.pyiceberg().io.new_input(original).exists())
 
         # The manifests of delete files must be carried along too.
@@ -96,7 +97,8 @@ class Catalog(ExportCase):
         self.create("listed")
         self.export("listed")
         self.use_bucket(servers.store_url())
-        self.assertIn("catalog", self.export("listed", code=1).stderr)
+        for topic in ("listed", "moved"):
+            self.assertIn("belongs to a table of a catalog", self.export(topic, code=1).stderr)
 
     def test_tokens_come_from_a_file_or_a_provider_and_are_replaced(self) -> None:
         self.create("guarded")

@@ -92,6 +92,15 @@ class Columns(Case):
         places = pyarrow.parquet.read_table(kept / "grown")["place"].to_pylist()
         self.assertEqual([len(places), places.count({"x": 2**40, "y": "b"})], [10001, 5000])
 
+    def test_numbers_are_neither_left_out_nor_rounded_when_their_type_changes(self) -> None:
+        self.create("promoted")
+        for kind, speed in [("int", 30), ("double", 90.5)]:
+            self.add_schema("promoted-value", "avro", samples.record("R", speed=kind))
+            self.produce("promoted", [{"speed": speed}], "--schema", "promoted-value")
+        self.produce("promoted", [{"id": 2**53 + 1}, {"id": 1.5}])
+
+        self.assertEqual(self.query("select avg(speed) speed, max(id::text) id from promoted"), [{"speed": 60.25, "id": str(2**53 + 1)}])
+
 
 class Exactness(Case):
     NODES = (1, 2, 3)
@@ -122,7 +131,7 @@ class Exactness(Case):
         self.create("none")
         self.produce("many", [{"n": number} for number in range(200)])
 
-        self.assertEqual(self.floe("query", "-- A comment\nselect 'row' from many").stdout.count(" row "), 200)
+        self.assertEqual(self.floe("query", "select 'row' from many").stdout.count(" row "), 200)
         self.assertEqual(self.query("select min(n) n, (select count(*) from none) m from many", "--offset", 150), [{"n": 150, "m": 0}])
         self.assertIn("200", self.floe("query", "--topics", "ma*", stdin="select count(*) from many;").stdout)
 

@@ -76,6 +76,15 @@ class Rows(ExportCase):
         for where, expected in [("n = 1", [[0]]), ("n > 1", [[1]]), ("n is null", [[2]]), ("speed_2 >= 'high'", [[2]])]:
             self.assert_rows(table, ["floe_offset"], expected, where)
 
+    def test_a_table_remembers_the_schema_of_plain_json(self) -> None:
+        self.create("plain")
+        self.add_schema("shape", "json", samples.JSON_SCHEMA)
+        for lat, options in [(1.5, ["--schema", "plain=shape"]), (2.5, [])]:
+            self.produce("plain", [{"lat": lat}])
+            self.export("plain", *options)
+
+        self.assert_rows(Table(self.destination, "plain"), ["lat"], [[1.5], [2.5]])
+
     def test_bad_records_and_timestamps_are_rows(self) -> None:
         self.create("bad", "--config", "retention.ms=-1")
         self.add_schema("bad-value", "avro", samples.record("R", n="long"))
@@ -112,10 +121,12 @@ class Operation(ExportCase):
     def test_a_topic_that_is_created_again_stops_its_table_and_no_other(self) -> None:
         self.create("fleet.a")
         self.produce("fleet.a", ["old", "old"])
-        exporter = self.follow("fleet.*", "--listen", f"127.0.0.1:{BASE_PORT + 70}")
+        exporter = self.follow("fleet.*,later", "--listen", f"127.0.0.1:{BASE_PORT + 70}")
         self.await_rows("fleet_a", 2)
         until(lambda: 'floe_lake_rows_total{topic="fleet.a"} 2' in self.probe("metrics"), "the metrics have the rows")
-        self.assertTrue(json.loads(self.probe("readyz"))["ready"])
+        self.assertIn("503", self.probe("readyz"))
+        self.create("later")
+        until(lambda: "503" not in self.probe("readyz"), "the exporter has all its topics")
 
         self.floe("topic", "delete", "fleet.a", "--yes")
         self.assertEqual(self.status("fleet_a")["state"], "no_topic")
@@ -196,6 +207,31 @@ class Operation(ExportCase):
                 config.write_text(text)
                 self.assertIn(words, self.export("plain", "--config", config, *options, code=code).stderr)
                 self.assertEqual(list(Path(self.destination).glob("*")), [])
+
+
+class Restore(ExportCase):
+    SETTINGS = ("remote.url={home}/bucket", "http.records=true")
+
+    def test_records_that_are_only_in_the_bucket_are_read_and_continue_a_table(self) -> None:
+        self.create("undone", "--set", "remote.storage.enable=true", partitions=3)
+        self.produce("undone", list(range(30)))
+        self.export("undone")
+
+        def restore() -> None:
+            """Afterwards no node has the records on its disk or in its cache."""
+            self.floe("topic", "delete", "undone", "--yes")
+            self.floe("topic", "restore", "undone")
+
+        restore()
+        self.assertEqual(self.status("undone")["state"], "current")
+        restore()
+        self.assertEqual(self.query("select count(*) n from undone"), [{"n": 30}])
+        restore()
+        self.assertEqual(len(json.loads(self.cluster.http(1, "api/v1/topics/undone/records?from=start"))["records"]), 30)
+
+        self.produce("undone", [30])
+        self.export("undone")
+        self.assertEqual(self.status("undone")["rows"], 31)
 
 
 class Access(ExportCase):

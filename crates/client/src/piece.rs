@@ -15,6 +15,8 @@ use crate::{Client, Error, Message};
 
 /// The timeout of one fetch request to one node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may wait for stored records that it must first load from the bucket, or find memory for.
+const LOAD_WAIT_MS: u32 = 2_000;
 /// A piece ends after the batch with which it has decompressed this much, because batches can expand a thousandfold.
 const DECODED_BYTES_MAX: usize = 64 << 20;
 /// A piece ends, even inside a batch, once its messages and their lists of headers take this much memory.
@@ -51,8 +53,8 @@ impl PieceReader {
     }
 
     /// Reads about `bytes_max` bytes of records, starting at `offset`. Returns at least one batch
-    /// if one is available, or the first part of a batch with very many records or headers. Does not wait for new records.
-    /// This method is cancel safe.
+    /// if one is available, or the first part of a batch with very many records or headers. Waits for records that are
+    /// stored in the bucket, but not for new ones. This method is cancel safe.
     ///
     /// # Errors
     /// `NotFound`, `OutOfRange`, `Corrupt`, `Unavailable`.
@@ -70,13 +72,14 @@ impl PieceReader {
             None => self.client.fresh_layout_of(topic, false, timeout).await?,
         };
         let mut retry = RetryState::new(&self.client, timeout);
+        let mut is_loading = false;
         loop {
             let key = layout.key(*partition)?;
             let bytes_max =
                 u32::try_from(bytes_max.min(limits::FRAME_BYTES_MAX)).unwrap_or(u32::MAX);
             let fetch = Fetch {
-                wait_ms_max: 0,
-                min_bytes: 0,
+                wait_ms_max: if is_loading { LOAD_WAIT_MS } else { 0 },
+                min_bytes: is_loading.into(),
                 bytes_max,
                 parts: vec![FetchPart {
                     key,
@@ -96,6 +99,13 @@ impl PieceReader {
                         Err(error) => Err(error),
                     };
                     match piece {
+                        // Callers would take an empty piece for the end of the records.
+                        Ok(piece)
+                            if piece.next_offset <= offset && offset < piece.high_watermark =>
+                        {
+                            is_loading = true;
+                            Error::from(Cause::NotLoaded { offset })
+                        }
                         Err(error) if is_stale(&error) || !is_final(&error) => error,
                         outcome => return outcome,
                     }

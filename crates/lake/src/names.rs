@@ -10,6 +10,11 @@ pub fn table_name(topic: &str) -> String {
     topic.to_ascii_lowercase().replace(['.', '-'], "_")
 }
 
+/// Whether some topic could have this table.
+pub(crate) fn is_table_name(name: &str) -> bool {
+    TopicName::new(name).is_ok() && table_name(name) == name
+}
+
 /// Whether a topic matches a pattern, in which `*` stands for any characters.
 #[must_use]
 pub fn matches_pattern(pattern: &str, topic: &str) -> bool {

@@ -128,7 +128,7 @@ impl Decoding {
             && self.undecoded.is_first(*id)
         {
             say(format_args!(
-                "warning: the value at offset {offset} of partition {partition} is printed as it is: {why}"
+                "warning: the value at offset {offset} of partition {partition} is not decoded: {why}"
             ));
         }
 

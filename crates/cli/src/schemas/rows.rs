@@ -148,23 +148,32 @@ impl RecordDecoder for RegistryDecoder {
     }
 }
 
-/// The topics that match a pattern or for which `is_wanted` holds. A pattern without `*` must name an existing topic.
+/// Refuses a pattern without `*` that names no topic.
+pub(crate) async fn check_named_topics(
+    connection: &Connection,
+    patterns: &[String],
+) -> Result<(), CommandError> {
+    for name in patterns.iter().filter(|it| !it.contains('*')) {
+        topic_name(name, &connection.server)?;
+
+        if let Err(error) = connection.admin().describe_topic(name).await {
+            return Err(connection.explain_existing_topic(&error, name).await);
+        }
+    }
+    Ok(())
+}
+
+/// The topics that match a pattern or for which `is_wanted` holds.
 pub(crate) async fn select_topics(
     connection: &Connection,
     patterns: &[String],
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<TopicName>, CommandError> {
-    let admin = connection.admin();
     for pattern in patterns {
         topic_name(&pattern.replace('*', "any"), &connection.server)?;
-        if !pattern.contains('*')
-            && let Err(error) = admin.describe_topic(pattern).await
-        {
-            return Err(connection.explain_topic(&error, pattern).await);
-        }
     }
 
-    let all = admin.topics().await;
+    let all = connection.admin().topics().await;
     let all = all.map_err(|error| connection.explain(&error))?;
     let mut topics: Vec<TopicName> = all.into_iter().map(|it| it.name).collect();
 

@@ -112,6 +112,8 @@ pub(crate) enum Cause {
         log_start_offset: Offset,
         high_watermark: Offset,
     },
+    #[error("the node has not loaded the records at offset {offset} yet")]
+    NotLoaded { offset: Offset },
     #[error("the batch at offset {offset} is corrupt")]
     Corrupt {
         offset: Offset,

@@ -99,6 +99,7 @@ impl Error {
             Cause::Aborted(reason) | Cause::PartlyDeleted(reason) => reason.kind(),
             Cause::Unreachable { .. }
             | Cause::NoLeader
+            | Cause::NotLoaded { .. }
             | Cause::LeaderLacksListener { .. }
             | Cause::TransactionInterrupted => ErrorKind::Unavailable,
             Cause::Refused { failure, .. } => kind_of(failure.code),

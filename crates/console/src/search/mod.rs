@@ -375,8 +375,14 @@ impl Search<'_> {
             let piece = self.pieces.read(&place, next, RANGE_BYTES, READ_TIMEOUT);
             let piece = match piece.await {
                 Ok(piece) => piece,
-                // Retention removed it meanwhile.
-                Err(error) if error.kind() == ErrorKind::OutOfRange => break,
+                Err(error) if error.kind() == ErrorKind::OutOfRange => {
+                    let start = self.first_remaining(&place, end).await?;
+                    if start <= next {
+                        return Err(error);
+                    }
+                    next = start;
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             if piece.next_offset <= next {
@@ -407,8 +413,7 @@ impl Search<'_> {
         }
         range.next = match self.direction {
             Direction::Backwards => unread_end,
-            // The read returned nothing, because the records were deleted or are not readable yet. Skip the
-            // range.
+            // The read returned nothing, because the records are not readable yet. Skip the range.
             Direction::Forwards if next == begin => end,
             Direction::Forwards => next,
         };
@@ -419,6 +424,15 @@ impl Search<'_> {
         };
         scanned.range = range;
         Ok(scanned)
+    }
+
+    /// The first offset below `end` that retention has left, or else `end`.
+    async fn first_remaining(&self, place: &TopicPartition, end: Offset) -> Result<Offset, Error> {
+        match self.pieces.read(place, end, 1, READ_TIMEOUT).await {
+            Ok(piece) => Ok(piece.log_start_offset.min(end)),
+            Err(error) if error.kind() == ErrorKind::OutOfRange => Ok(end),
+            Err(error) => Err(error),
+        }
     }
 }
 

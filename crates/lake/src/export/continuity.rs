@@ -45,7 +45,7 @@ pub(crate) async fn verify(
 
     let why = format!(
         "partition {index} of '{topic}' no longer has the last record that was copied, so the topic was restored, \
-         repaired or created again; choose where to continue:  floe lake resume {name} --from POSITION"
+         repaired or created again; choose where to continue:  floe lake resume {name} --to URL --from POSITION"
     );
     Err(LakeError::stopped(name, why))
 }

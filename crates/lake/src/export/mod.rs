@@ -254,7 +254,15 @@ impl Exporter {
                 "{excess} topics are not copied, because an exporter serves at most {TABLES_MAX}"
             );
         }
-        self.health.note_search(excess == 0);
+
+        let mut is_complete = excess == 0;
+        for name in self.settings.patterns.iter().filter(|it| !it.contains('*')) {
+            if !topics.iter().any(|it| it.as_str() == name) {
+                tracing::warn!(topic = name, "the topic does not exist, or may not be read");
+                is_complete = false;
+            }
+        }
+        self.health.note_search(is_complete);
     }
 
     /// Runs a round, reports it, and schedules the next one.

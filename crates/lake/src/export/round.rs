@@ -54,6 +54,10 @@ impl Round<'_> {
 
         let mut edit = self.destination.begin(&table);
         edit.position = continuity::verify(self.source, self.topic, &table, &state).await?;
+        if let Some(subject) = self.plain_subject {
+            edit.position.plain_subject = Some(subject.to_owned());
+        }
+
         let mut row_count = 0;
         if edit.position.lag(&state) > 0 {
             row_count = self.copy(&table, &state, &mut edit).await?;
@@ -102,7 +106,7 @@ impl Round<'_> {
         state: &TopicState,
         edit: &mut Edit,
     ) -> Result<u64, LakeError> {
-        let mut converter = self.converter(table).await?;
+        let mut converter = self.converter(table, &edit.position).await?;
         let Env { clock, rng, .. } = &self.destination.env;
         let deadline = clock.now() + ROUND_TIME;
 
@@ -127,19 +131,30 @@ impl Round<'_> {
         }
         converter.flush().await?;
 
+        let known = table.columns.renamed_fields();
+        for note in converter.columns.renamed_fields() {
+            if !known.contains(&note) {
+                tracing::warn!(table = table.name, "{note}");
+            }
+        }
+
         edit.position.undecoded_rows += converter.undecoded_count;
         edit.columns = converter.columns;
         edit.added = converter.sink.files;
         Ok(converter.row_count)
     }
 
-    async fn converter(&mut self, table: &Table) -> Result<Converter<DataFiles>, LakeError> {
-        let plain_schema = match self.plain_subject {
+    async fn converter(
+        &mut self,
+        table: &Table,
+        position: &Position,
+    ) -> Result<Converter<DataFiles>, LakeError> {
+        let plain_schema = match &position.plain_subject {
             Some(subject) => Some(self.decoder.latest(subject).await?),
             None => None,
         };
         let settings = RowSettings {
-            generation: table.position.generation,
+            generation: position.generation,
             plain_schema,
             buffer_bytes: self.buffer_bytes,
         };

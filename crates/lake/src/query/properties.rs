@@ -15,6 +15,8 @@ pub(super) enum PropertyType {
     Unknown,
     Boolean,
     Integer,
+    /// An integer that a floating-point number would round.
+    LargeInteger,
     /// An integer beyond 64 bits.
     HugeInteger,
     Number,
@@ -32,20 +34,26 @@ impl PropertyType {
             JsonKind::Boolean => Self::Boolean,
             JsonKind::String => Self::String,
             JsonKind::Array | JsonKind::Object => Self::Nested,
-            JsonKind::Number if json.text().parse::<i64>().is_ok() => Self::Integer,
-            JsonKind::Number if json.text().parse::<i128>().is_ok() => Self::HugeInteger,
-            JsonKind::Number => Self::Number,
+            JsonKind::Number => match json.text().parse::<i128>().map(i128::unsigned_abs) {
+                Ok(size) if size <= 1 << f64::MANTISSA_DIGITS => Self::Integer,
+                Ok(size) if size < 1 << 63 => Self::LargeInteger,
+                Ok(_) => Self::HugeInteger,
+                Err(_) => Self::Number,
+            },
         }
     }
 
     fn join(self, other: Self) -> Self {
-        use PropertyType::{HugeInteger, Integer, Mixed, Number, Unknown};
+        use PropertyType::{HugeInteger, Integer, LargeInteger, Mixed, Number, Unknown};
 
         match (self, other) {
             _ if self == other => self,
             (Unknown, known) | (known, Unknown) => known,
-            (Integer | HugeInteger, Integer | HugeInteger) => HugeInteger,
-            (Integer | HugeInteger | Number, Integer | HugeInteger | Number) => Number,
+            (Integer | LargeInteger, Integer | LargeInteger) => LargeInteger,
+            (Integer | LargeInteger | HugeInteger, Integer | LargeInteger | HugeInteger) => {
+                HugeInteger
+            }
+            (Integer | Number, Integer | Number) => Number,
             _ => Mixed,
         }
     }

@@ -54,9 +54,10 @@ fn share<'a>(column: &Column, property: &'a Property) -> Option<Placement<'a>> {
         PropertyType::Unknown => true,
         PropertyType::Boolean => scalar == Boolean,
         PropertyType::String => scalar == String,
-        PropertyType::Integer | PropertyType::HugeInteger | PropertyType::Number => {
+        PropertyType::Integer | PropertyType::Number => {
             matches!(scalar, Int | Long | Float | Double)
         }
+        PropertyType::LargeInteger | PropertyType::HugeInteger => matches!(scalar, Int | Long),
         PropertyType::Nested | PropertyType::Mixed => false,
     };
 
@@ -80,12 +81,29 @@ impl Placement<'_> {
             _ if self.shared == Some(ScalarType::Float) => "DOUBLE",
             PropertyType::Unknown | PropertyType::String => "VARCHAR",
             PropertyType::Boolean => "BOOLEAN",
-            PropertyType::Integer => "BIGINT",
+            PropertyType::Integer | PropertyType::LargeInteger => "BIGINT",
             PropertyType::HugeInteger => "HUGEINT",
             PropertyType::Number => "DOUBLE",
         };
         format!("try_cast(json_extract_string(floe_object, {pointer}) AS {sql_type})")
     }
+}
+
+/// The later columns of a field that has changed between integers and floating-point numbers, as Avro allows. An aggregate
+/// of the first column alone would leave out their rows.
+fn later_numbers<'a>(columns: &'a Columns, first: &Column) -> Vec<&'a Column> {
+    use ScalarType::{Double, Float, Int, Long};
+
+    let is_number =
+        |it: &Column| matches!(it.kind, ColumnKind::Scalar(Int | Long | Float | Double));
+    if first.field.is_none() || !is_number(first) {
+        return Vec::new();
+    }
+
+    let later = columns.top.iter().filter(|it| it.id > first.id);
+    later
+        .filter(|it| it.field == first.field && is_number(it))
+        .collect()
 }
 
 /// The statement that creates the view `table` of these Parquet files.
@@ -100,12 +118,15 @@ pub(super) fn statement(
     let mut selected = Vec::new();
     for column in &columns.top {
         let name = identifier(&column.name);
-        let sharing = placements.iter().find(|it| it.name == column.name);
-
-        match sharing.filter(|it| it.property.property_type != PropertyType::Unknown) {
-            Some(it) => selected.push(format!("coalesce({name}, {}) AS {name}", it.extraction())),
-            None => selected.push(name),
+        let mut sources = vec![name.clone()];
+        for later in later_numbers(columns, column) {
+            sources.push(format!("{}::DOUBLE", identifier(&later.name)));
         }
+
+        let sharing = placements.iter().find(|it| it.name == column.name);
+        let sharing = sharing.filter(|it| it.property.property_type != PropertyType::Unknown);
+        sources.extend(sharing.map(Placement::extraction));
+        selected.push(format!("coalesce({}) AS {name}", sources.join(", ")));
     }
     for placement in placements.iter().filter(|it| it.shared.is_none()) {
         let name = identifier(&placement.name);
@@ -124,9 +145,14 @@ pub(super) fn statement(
 
 /// Names the fields and properties that a query could miss or misread.
 pub(super) fn notes(columns: &Columns, properties: &Properties) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = columns.renamed_fields();
     for column in &columns.top {
-        note_renamed(column, &mut notes);
+        for later in later_numbers(columns, column) {
+            let (first, later) = (&column.name, &later.name);
+            notes.push(format!(
+                "the column {first:?} also has the numbers of {later:?}"
+            ));
+        }
     }
 
     for placement in placements(columns, properties) {
@@ -139,7 +165,7 @@ pub(super) fn notes(columns: &Columns, properties: &Properties) -> Vec<String> {
         }
         if placement.property.property_type == PropertyType::Mixed {
             notes.push(format!(
-                "the property {property:?} has values of several types, so its column is JSON"
+                "the property {property:?} has values of several types, so its column is JSON, which compares as text; use try_cast for numbers"
             ));
         }
     }
@@ -151,18 +177,6 @@ pub(super) fn notes(columns: &Columns, properties: &Properties) -> Vec<String> {
         ));
     }
     notes
-}
-
-fn note_renamed(column: &Column, notes: &mut Vec<String>) {
-    if let Some(field) = column.field.as_ref().filter(|it| **it != column.name) {
-        let name = &column.name;
-        notes.push(format!(
-            "the field {field:?} has values in the column {name:?}"
-        ));
-    }
-    for child in column.children() {
-        note_renamed(child, notes);
-    }
 }
 
 /// Column names contain no control characters.

@@ -98,6 +98,18 @@ impl Column {
         self.field.as_ref() == Some(&field.name) && self.accepts(&field.value_type)
     }
 
+    fn note_renamed(&self, notes: &mut Vec<String>) {
+        if let Some(field) = self.field.as_ref().filter(|it| **it != self.name) {
+            let name = &self.name;
+            notes.push(format!(
+                "the field {field:?} has values in the column {name:?}"
+            ));
+        }
+        for child in self.children() {
+            child.note_renamed(notes);
+        }
+    }
+
     fn accepts(&self, value_type: &ValueType) -> bool {
         match (&self.kind, value_type) {
             (ColumnKind::Scalar(own), ValueType::Scalar(other)) => wider(*own, *other).is_some(),
@@ -128,6 +140,15 @@ fn wider(first: ScalarType, second: ScalarType) -> Option<ScalarType> {
 }
 
 impl Columns {
+    /// Names the fields whose columns have other names, which a query could miss.
+    pub(crate) fn renamed_fields(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for column in &self.top {
+            column.note_renamed(&mut notes);
+        }
+        notes
+    }
+
     /// Adds and widens columns, so that the table stores these top-level fields as far as its limits allow.
     pub(crate) fn grow(&mut self, fields: &[FieldType]) {
         let used: usize = self.top.iter().map(Column::size).sum();

@@ -82,7 +82,7 @@ impl Table {
         }
         let folder = store.name_of(&metadata.location).ok_or_else(|| {
             let location = &metadata.location;
-            format!("its location {location:?} lies outside the destination")
+            format!("its location {location:?} lies outside the destination; Iceberg stores absolute paths, so keep the table there")
         })?;
 
         let mapping = property(COLUMNS_PROPERTY).unwrap_or_default();

@@ -77,6 +77,7 @@ impl Destination {
             store: store.clone(),
             rng: env.rng.clone(),
             corrects_hints: access == Access::Write,
+            unshared: parking_lot::Mutex::default(),
         };
 
         Self {
@@ -130,10 +131,14 @@ impl Destination {
         self.catalog.list().await
     }
 
-    /// Like [`Self::load`], but also returns `None` for a table that Floe has not created.
+    /// Like [`Self::load`], but also returns `None` for a table that Floe has not created, or that a catalog has for
+    /// another destination.
     pub(crate) async fn load_own(&self, name: &str) -> Result<Option<Table>, LakeError> {
         let loaded = self.catalog.load(name).await?;
-        self.open(name, loaded.filter(Loaded::is_of_floe))
+        let is_here = |it: &Loaded| {
+            self.is_maintained() || self.store.name_of(&it.metadata.location).is_some()
+        };
+        self.open(name, loaded.filter(Loaded::is_of_floe).filter(is_here))
     }
 
     /// Returns `None` if the table does not exist.

@@ -25,6 +25,8 @@ pub(crate) struct Position {
     pub(crate) topic_id: String,
     /// Counts how often the table was resumed.
     pub(crate) generation: i32,
+    /// The subject that describes plain JSON. It is stored, because an exporter without it would leave the columns empty.
+    pub(crate) plain_subject: Option<String>,
     /// In the order of their indexes.
     pub(crate) partitions: Vec<PartitionPosition>,
     /// The rows that have ever been written with an error.
@@ -79,6 +81,7 @@ impl Position {
             cluster_id: state.cluster_id.clone(),
             topic_id: state.topic_id.clone(),
             generation: 0,
+            plain_subject: None,
             partitions: partitions.collect(),
             undecoded_rows: 0,
             skipped_offsets: 0,

@@ -8,13 +8,17 @@
 //!   has committed.
 //! - A table that another program has written is left alone, because Floe would discard what it does not understand.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use floe_env::{Creation, Rng, UNFINISHED_SUFFIX};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::catalog::{Catalog, Loaded, Table};
 use super::file_name::{self, METADATA_FOLDER};
 use super::metadata::{Change, Metadata};
+use crate::names::is_table_name;
 use crate::{LakeError, Store};
 
 /// The versions whose files keep their content, for readers that have found an outdated hint.
@@ -27,6 +31,8 @@ pub(super) struct VersionFiles {
     pub(super) rng: Rng,
     /// Whether loading a table may write its hint.
     pub(super) corrects_hints: bool,
+    /// The tables whose folders had no files of a catalog. A sweep looks again.
+    pub(super) unshared: Mutex<BTreeSet<String>>,
 }
 
 /// The file of one version.
@@ -109,6 +115,24 @@ impl VersionFiles {
         Ok(())
     }
 
+    /// Refuses a table that has moved to a catalog, because continuing it here would fork it.
+    async fn check_unshared(&self, table: &str) -> Result<(), LakeError> {
+        if self.unshared.lock().contains(table) {
+            return Ok(());
+        }
+
+        let listing = self
+            .store
+            .list(&format!("{table}/{METADATA_FOLDER}"))
+            .await?;
+        if listing.objects.iter().any(|it| is_of_catalog(it)) {
+            return Err(shared_with_catalog(table));
+        }
+
+        self.unshared.lock().insert(table.to_owned());
+        Ok(())
+    }
+
     /// Finds the newest version, and leaves the hint at it.
     async fn newest_hinted(&self, table: &str) -> Result<Option<Version>, LakeError> {
         let mut hint = self.store.get(&hint_name(table)).await?.unwrap_or_default();
@@ -156,11 +180,16 @@ impl Catalog for VersionFiles {
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<String>, LakeError>> {
-        Box::pin(async move { Ok(self.store.list("").await?.folders) })
+        Box::pin(async move {
+            let mut folders = self.store.list("").await?.folders;
+            folders.retain(|it| is_table_name(it));
+            Ok(folders)
+        })
     }
 
     fn load<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Loaded>, LakeError>> {
         Box::pin(async move {
+            self.check_unshared(name).await?;
             let Some(Version { number, bytes }) = self.newest_hinted(name).await? else {
                 return Ok(None);
             };
@@ -187,17 +216,7 @@ impl Catalog for VersionFiles {
         name: &'a str,
         metadata: Metadata,
     ) -> BoxFuture<'a, Result<(), LakeError>> {
-        Box::pin(async move {
-            let listing = self
-                .store
-                .list(&format!("{name}/{METADATA_FOLDER}"))
-                .await?;
-            if listing.objects.iter().any(|it| is_of_catalog(it)) {
-                return Err(shared_with_catalog(name));
-            }
-
-            self.write(name, 1, &metadata).await
-        })
+        Box::pin(async move { self.write(name, 1, &metadata).await })
     }
 
     fn commit<'a>(

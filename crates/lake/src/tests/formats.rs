@@ -8,7 +8,8 @@ use crate::rows::columns::Columns;
 use crate::table::position::Position;
 
 const POSITION_1: &str = concat!(
-    r#"{"version":1,"topic":"positions","cluster_id":"cluster","topic_id":"0","generation":0,"partitions":["#,
+    r#"{"version":1,"topic":"positions","cluster_id":"cluster","topic_id":"0","generation":0,"#,
+    r#""plain_subject":null,"partitions":["#,
     r#"{"next_offset":1,"history":0,"last":{"offset":0,"leader_epoch":1,"hash":"66380486ef2dbc50f623417da23318e1"}},"#,
     r#"{"next_offset":0,"history":0,"last":null}],"#,
     r#""undecoded_rows":0,"skipped_offsets":0,"skipped_ranges":[],"swept_at_ms":0}"#,

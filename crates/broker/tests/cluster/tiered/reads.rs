@@ -47,6 +47,33 @@ async fn existing_records_leave_the_disks_and_every_replica_serves_them_also_a_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_piece_has_records_that_are_only_in_the_bucket_or_fails() {
+    let (cluster, key) = start(1, &ONLY_REMOTE).await;
+    write(&cluster, key, 0..10).await;
+    all_remote(&cluster, key).await;
+
+    let client = floe_client::Client::connect(&cluster.client_addr(NodeId(1))).await;
+    let client = client.unwrap();
+    let place = floe_model::TopicPartition {
+        topic: client.admin().topics().await.unwrap().remove(0).name,
+        partition: key.partition,
+    };
+    let pieces = client.pieces();
+    let read = async |offset, timeout| pieces.read(&place, Offset(offset), 1, timeout).await;
+
+    set_fault(&cluster, &held_on(NodeId(1)), true);
+    read(0, Duration::from_millis(300)).await.unwrap_err();
+
+    set_fault(&cluster, &held_on(NodeId(1)), false);
+    let piece = read(0, Duration::from_secs(60)).await.unwrap();
+    assert_eq!(piece.messages[0].offset, Offset(0));
+
+    let at_end = read(20, Duration::from_secs(60)).await.unwrap();
+    assert!(at_end.messages.is_empty());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_first_batch_from_the_bucket_exceeds_a_size_limit() {
     let (cluster, key) = start(1, &ONLY_REMOTE).await;
     write(&cluster, key, 0..10).await;

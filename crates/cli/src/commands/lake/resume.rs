@@ -59,7 +59,11 @@ pub(super) async fn run(args: &ResumeArgs) -> Result<(), CommandError> {
     let from = absolute_position(args.from, connection.now_ms());
     let offsets = match find_offsets(&connection.working_admin(), topic.as_str(), from).await {
         Ok(offsets) => offsets,
-        Err(error) => return Err(connection.explain_topic(&error, topic.as_str()).await),
+        Err(error) => {
+            return Err(connection
+                .explain_existing_topic(&error, topic.as_str())
+                .await);
+        }
     };
 
     if !args.dry_run {

@@ -26,7 +26,7 @@ use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::apps::serve::listen;
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
-use crate::schemas::rows::{RowArgs, explain, select_topics};
+use crate::schemas::rows::{RowArgs, check_named_topics, explain, select_topics};
 use crate::ui::output::Stdout;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -183,6 +183,10 @@ async fn check_topics(
     args: &RunArgs,
     connection: &Connection,
 ) -> Result<Vec<TopicName>, CommandError> {
+    // A service must keep copying the other topics after one was deleted, so it only reports that.
+    if args.once {
+        check_named_topics(connection, &args.topics).await?;
+    }
     let topics = select_topics(connection, &args.topics, |_| false).await?;
 
     if topics.len() > TABLES_MAX {

@@ -26,7 +26,7 @@ use crate::arguments::{ConnectArgs, OutputArgs, absolute_position, parse_positio
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::Connection;
 use crate::connect::offline::name_offline;
-use crate::schemas::rows::{self, RowArgs, select_topics};
+use crate::schemas::rows::{self, RowArgs, check_named_topics, select_topics};
 use crate::ui::progress;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Args, Debug)]
 pub(crate) struct QueryArgs {
     /// The query, in DuckDB's SQL. Without it, the command opens DuckDB's shell, or with --keep only writes the files
-    #[arg(required_unless_present = "topics", value_name = "SQL", allow_hyphen_values = true, value_parser = parse_sql)]
+    #[arg(required_unless_present = "topics", value_name = "SQL")]
     query: Option<String>,
     /// Also read these topics, in whose names * stands for any characters
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
@@ -56,14 +56,6 @@ pub(crate) struct QueryArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-/// A query may begin with a comment, which a mistyped option resembles, but then it has another line.
-fn parse_sql(text: &str) -> Result<String, &'static str> {
-    if text.starts_with('-') && !text.contains('\n') {
-        return Err("this is neither a query nor an option of the command");
-    }
-    Ok(text.to_owned())
 }
 
 pub(crate) async fn run(args: QueryArgs) -> Result<(), CommandError> {
@@ -109,6 +101,7 @@ async fn topics_of(
     let words = query.split(|it: char| !it.is_alphanumeric() && it != '_');
     let words: Vec<&str> = words.collect();
 
+    check_named_topics(connection, &args.topics).await?;
     let is_named = |topic: &str| words.contains(&table_name(topic).as_str());
     let topics = select_topics(connection, &args.topics, is_named).await?;
     if topics.is_empty() {
