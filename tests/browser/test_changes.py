@@ -62,10 +62,12 @@ class ChangesTest(unittest.TestCase):
         self.assertEqual(self.dev.ask("GET", "queues?search=mailer")["total"], 0)
 
         self.dialog.get_by_label("Delivery delay").fill("15m")
+        self.dialog.get_by_label("Keep the order of each key").check()
         self.press("Preview", "dead letters go to dlq.mailer")
         self.assertEqual(self.dialog.locator(".warning").count(), 0)
         self.press("Create")
         self.page.get_by_text("delivers each job 15 min after").wait_for()
+        self.page.get_by_text("only after the earlier ones with its key").wait_for()
         self.assertEqual(self.dev.ask("GET", "queue?name=mailer")["topics"], ["emails", "texts"])
 
     def test_a_purge_discards_only_the_jobs_that_it_has_shown(self) -> None:

@@ -99,3 +99,41 @@ fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_a
     );
     stdout(&run("queue delete mailer", &[]));
 }
+
+#[test]
+fn a_worker_of_an_ordered_queue_retries_in_order_and_the_doctor_names_a_stuck_key() {
+    let cluster = Cluster::up(1);
+    let run = |line: &str, last: &[&str]| stdout(&run_at(&cluster, line, last));
+    let produce = |lines: &str| {
+        let arguments = ["produce", "steps", "--key-separator", ":"];
+        stdout(&floe(&cluster.servers(), &arguments, lines.as_bytes()));
+    };
+    run("topic create steps -p 1", &[]);
+    run("queue create notifier -t steps --ordered", &[]);
+
+    produce("order-1:flaky\norder-1:delivered\norder-2:other\n");
+    assert_eq!(
+        run("queue work notifier -n 4 -j 4 -- sh -c", &[WORKER]),
+        "other\nflaky\ndelivered\n"
+    );
+
+    run("queue alter notifier --set share.retry.backoff.ms=1h", &[]);
+    produce(&("order-3:flaky\n".repeat(100_001) + "order-4:passed\n"));
+    assert_eq!(
+        run("queue work notifier -n 2 -- sh -c", &[WORKER]),
+        "passed\n"
+    );
+
+    floe_testkit::eventually_blocking("the finding", || {
+        run("doctor", &[]).contains("100000 of them for the key at offset 3, which is 'order-3'")
+    });
+    let bundle = run("doctor --bundle -", &[]);
+    assert!(bundle.contains("queue_key_blocked") && !bundle.contains("order-3"));
+    let first = run("consume steps --partition 0 --offset 3 -n 1 -o json", &[]);
+    assert!(first.contains("order-3"), "{first}");
+
+    run("queue purge notifier --yes", &[]);
+    floe_testkit::eventually_blocking("the end of the finding", || {
+        !run("doctor", &[]).contains("order-3")
+    });
+}

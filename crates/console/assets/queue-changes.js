@@ -42,6 +42,7 @@ export const createDialog = {
       <label>Deliveries per job <input name="share.delivery.count.limit" type="number" min="1" placeholder="default" /></label>
     </div>
     <label>Dead-letter topic <input name="errors.deadletterqueue.topic.name" placeholder="dlq.NAME, created if necessary" autocomplete="off" /></label>
+    <label class="check"><input name="share.key.ordering.enable" type="checkbox" value="true" /> Keep the order of each key</label>
     <label>Other settings <textarea name="others" rows="2" placeholder="name=value, one per line"></textarea></label>`,
   preview: ({ added_topics, dead_letter_topic }) => html`
     ${added_topics.map((row) => html`The queue gets <b>${counted(row.existing_records, "existing record")}</b> of ${row.topic}.<br />`)}

@@ -25,6 +25,8 @@ const SETTINGS = [
   { title: "Value", cell: (row) => html`<span class=${row.is_default ? "quiet" : null}>${marks(row.value)}</span>` },
 ];
 
+const isOrdering = (row) => row.name === "share.key.ordering.enable" && /^true$/i.test(row.value);
+
 const PARTITIONS_MAX = 500;
 const LEGEND = html`<p class="quiet">The lag counts all unfinished records, including delayed ones. Consumers hold the locked ones, and the waiting ones will be retried.</p>`;
 
@@ -105,6 +107,7 @@ export const queue = {
           </span>`}
       </div>
       ${document.delay_ms > 0 && html`<${Delay} document=${document} />`}
+      ${settings.some(isOrdering) && html`<p>This queue delivers a job only after the earlier ones with its key are finished.</p>`}
       <div class="overview">
         <${Facts} of=${QUEUES.slice(1).map((column) => [column.title, column.cell(document)])} />
         <${Chart} points=${document.history} value=${known(document.lag)} label="Lag in records"><${Ranges} /><//>

@@ -33,7 +33,7 @@ pub use queue_check::{DeadLetterNeeds, QueueConflict, QueueProblem, QueueSetup, 
 pub use refusal::{AssignmentFault, MetadataRefusal, ProtectedChange};
 pub use share_settings::{
     CONSUMER_SETTINGS, DEAD_LETTER_CONTENT, DEAD_LETTER_CONTENT_DENIED, DEAD_LETTER_TOPIC,
-    SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
+    KEY_ORDERING, SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
 };
 pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};

@@ -43,6 +43,8 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_CONTENT: &str = "errors.deadletterqueue.copy.record.enable";
 /// A read-only setting that a group has while ACLs overrule [`DEAD_LETTER_CONTENT`], so that a mirror does the same.
 pub const DEAD_LETTER_CONTENT_DENIED: &str = "errors.deadletterqueue.copy.record.denied";
+/// The name of the setting that keeps the order of each key.
+pub const KEY_ORDERING: &str = "share.key.ordering.enable";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const HOUR_MS: i64 = 3_600_000;
 const LOCK_MIN_MS: i64 = timeouts::RECORD_LOCK_MIN.as_millis() as i64;
@@ -97,6 +99,9 @@ pub const SHARE_SETTINGS: &[ShareSetting] = &[
     setting!("share.isolation.level", Level::QUEUES, Text, "read_uncommitted",
         "With `read_committed`, records of open and aborted transactions are not delivered.",
         |to, text, _| to.reads_committed = is_committed(text)?),
+    setting!(KEY_ORDERING, Level::ORDERED_QUEUES, Boolean, "false",
+        "Whether a record waits until the earlier records with its key in its partition are finished. Specific to Floe.",
+        |to, _, is_on| to.is_ordered = is_on == 1),
     setting!("share.partition.max.record.locks", Level::QUEUES, Int(100, 10_000), "2000",
         "How many records of one partition may be locked.",
         |to, _, count| to.locks_max = count),
@@ -207,6 +212,7 @@ pub struct ShareSettings {
     pub deliveries_max: u16,
     pub heartbeat_interval_ms: u32,
     pub reads_committed: bool,
+    pub is_ordered: bool,
     pub locks_max: u32,
     pub lock_ms: u32,
     pub allows_renewal: bool,
@@ -315,6 +321,7 @@ impl From<BTreeMap<String, String>> for ShareSettings {
             deliveries_max: 0,
             heartbeat_interval_ms: 0,
             reads_committed: false,
+            is_ordered: false,
             locks_max: 0,
             lock_ms: 0,
             allows_renewal: false,

@@ -109,6 +109,8 @@ impl Level {
     pub const BACKUPS_BEFORE_REMOVAL: Self = Self::GROUP_RECOVERY;
     /// Coordinators read subscription patterns in all of RE2's syntax.
     pub const RE2_PATTERNS: Self = Self::GROUP_RECOVERY;
+    /// Adds the setting with which a queue keeps the order of each key.
+    pub const ORDERED_QUEUES: Self = Self::GROUP_RECOVERY;
     /// The newest that this build reads and writes.
     pub const NEWEST: Self = Self::GROUP_RECOVERY;
 

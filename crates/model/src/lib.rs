@@ -7,6 +7,7 @@
 //! - All ranges are half-open.
 
 mod backoff;
+mod blocked_key;
 mod cluster;
 mod delta;
 mod error_code;
@@ -30,6 +31,7 @@ pub mod units;
 pub mod versioned;
 
 pub use backoff::Backoff;
+pub use blocked_key::BlockingRecord;
 pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};
 pub use delta::MapDelta;
 pub use error_code::ErrorCode;

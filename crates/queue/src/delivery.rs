@@ -4,7 +4,7 @@
 //! order, and report each with [`Delivery::committed`].
 //!
 //! Invariants:
-//! - An offset below `cursor` is in at most one of the five maps, and is finished if it is in none.
+//! - An offset below `cursor` is in at most one of the six maps, and is finished if it is in none.
 //! - A record whose step is being committed neither expires nor is delivered.
 
 mod backoff;
@@ -12,6 +12,7 @@ mod delay;
 mod handover;
 mod invariants;
 mod locking;
+mod order;
 mod outcomes;
 mod purging;
 mod reopening;
@@ -24,6 +25,8 @@ use floe_model::Offset;
 use self::delay::Delay;
 pub use self::handover::Claim;
 pub use self::locking::{Acquired, Demand, Read};
+use self::order::Order;
+pub use self::order::{KeyHash, KeyedRecord, Keys, LongestKey};
 pub use self::outcomes::{Acknowledgement, NotLocked, Outcome};
 pub use self::reopening::ReopenRefusal;
 use crate::ranges::{Ranges, length};
@@ -39,8 +42,10 @@ pub struct Rules {
     pub deliveries_max: u16,
     /// The limit on locked records.
     pub locks_max: u64,
-    /// At this number of open records, no new ones are delivered.
+    /// At this number of open records that are not blocked, no new ones are delivered.
     pub open_max: u64,
+    /// The same applies at this number of blocked records.
+    pub blocked_max: u64,
     /// At this number of records that wait for their dead letters, nothing is delivered.
     pub dead_max: u64,
     /// The backoff after the first failure. It doubles with each further one.
@@ -53,6 +58,8 @@ pub struct Rules {
     pub delay_ms: u32,
     /// Whether a record that is given up gets a dead letter.
     pub has_dead_letters: bool,
+    /// Whether a record is blocked until the earlier ones with its key are finished.
+    pub is_ordered: bool,
 }
 
 impl Rules {
@@ -113,6 +120,8 @@ pub struct Counts {
     pub waiting: u64,
     /// Those that wait for their dead letters.
     pub dead: u64,
+    /// Those that wait for an earlier record with their key.
+    pub blocked: u64,
     /// All open records, including those above.
     pub open: u64,
 }
@@ -129,6 +138,10 @@ pub struct Delivery {
     committing: Ranges<Becoming>,
     waiting: Ranges<Waiting>,
     dead: Ranges<DeadRecords>,
+    /// The records that are due but for an earlier one with their key, with their failed deliveries.
+    blocked: Ranges<u16>,
+    /// The keys of the open records, if the queue is ordered.
+    order: Option<Order>,
     /// No lock or backoff ends before this time.
     deadline_ms: Option<i64>,
     /// The most records that were due together since deliveries last went smoothly. Throttled retries get a part of that.
@@ -139,6 +152,10 @@ pub struct Delivery {
     paused_until_ms: Option<i64>,
     /// When the previous leader's holds end at the latest, if it may have left any.
     holds_end_ms: Option<i64>,
+    /// When this leader took over, if jobs may have been running then.
+    taken_over_ms: Option<i64>,
+    /// Until then, an ordered queue delivers nothing, so that those jobs can be claimed.
+    claims_end_ms: Option<i64>,
     redrives: Redrives,
     is_committing_redrive: bool,
     discarded: u64,
@@ -156,12 +173,16 @@ impl Delivery {
             committing: Ranges::default(),
             waiting: Ranges::default(),
             dead: Ranges::default(),
+            blocked: Ranges::default(),
+            order: None,
             deadline_ms: None,
             retry_batch: 0,
             stall: None,
             delay: Delay::new(state.history.delay_ms),
             paused_until_ms: None,
             holds_end_ms: handover::holds_end_ms(state, now),
+            taken_over_ms: None,
+            claims_end_ms: None,
             redrives: state.history.redrives.clone(),
             is_committing_redrive: false,
             discarded: 0,
@@ -207,16 +228,25 @@ impl Delivery {
 
     /// How many more records may be opened.
     fn open_room(&self, rules: &Rules) -> u64 {
-        rules.open_max.saturating_sub(self.counts().open)
+        let counts = self.counts();
+        rules.open_max.saturating_sub(counts.open - counts.blocked)
     }
 
     /// Opens the new offsets below `end` without delivering them, if all are due and there are at most `count_max`.
     fn open_before(&mut self, end: Offset, count_max: u64) {
         let offsets = self.cursor..end;
         if end <= self.delay.due_before && (1..=count_max).contains(&length(&offsets)) {
+            self.note_unread(offsets.clone());
             self.available.insert(offsets, 0);
             self.cursor = end;
             self.check_invariants();
+        }
+    }
+
+    /// Notes that records have been opened without a read.
+    fn note_unread(&mut self, offsets: Range<Offset>) {
+        if let Some(order) = &mut self.order {
+            order.add_unread(offsets);
         }
     }
 
@@ -235,6 +265,7 @@ impl Delivery {
         let deadlines = [
             self.deadline_ms,
             self.paused_until_ms,
+            self.claims_end_ms,
             self.withheld_until_ms(),
         ];
         deadlines.into_iter().flatten().min()
@@ -253,12 +284,14 @@ impl Delivery {
         let waiting = self.waiting.offset_count();
         let others = self.available.offset_count() + self.committing.offset_count();
         let dead = self.dead.offset_count();
+        let blocked = self.blocked.offset_count();
 
         Counts {
             locked,
             waiting,
             dead,
-            open: locked + waiting + dead + others,
+            blocked,
+            open: locked + waiting + dead + blocked + others,
         }
     }
 
@@ -287,7 +320,7 @@ impl Delivery {
                     failures, reason, ..
                 } => self.add_dead(offsets, *failures, reason),
                 Step::Reopen(_) => self.available.insert(offsets, 0),
-                _ => {}
+                _ => self.forget_keys(offsets),
             }
         }
 
@@ -299,6 +332,9 @@ impl Delivery {
         let has_passed = |at_ms: i64| at_ms <= now.monotonic_ms;
         if self.paused_until_ms.is_some_and(has_passed) {
             self.paused_until_ms = None;
+        }
+        if self.claims_end_ms.is_some_and(has_passed) {
+            self.claims_end_ms = None;
         }
         if !self.deadline_ms.is_some_and(has_passed) {
             return Vec::new();
@@ -329,6 +365,7 @@ impl Delivery {
         let mut unfinished = self.locked.trim(start)
             + self.dead.trim(start)
             + self.available.trim(start)
+            + self.blocked.trim(start)
             + self.waiting.trim(start);
         for (offsets, becoming) in self.committing.take(Offset::ZERO..start) {
             if becoming == Becoming::Open {
@@ -336,6 +373,7 @@ impl Delivery {
             }
         }
 
+        self.forget_keys(Offset::ZERO..start);
         self.check_invariants();
         undelivered + unfinished
     }
@@ -354,6 +392,17 @@ impl Delivery {
 
         self.check_invariants();
         steps
+    }
+
+    /// Finishes the records within `offsets` that wait for a delivery.
+    fn finish_undelivered(&mut self, offsets: Range<Offset>) -> Vec<Step> {
+        let mut due = self.available.take(offsets.clone());
+        due.extend(self.blocked.take(offsets.clone()));
+        let waiting = self.waiting.take(offsets);
+
+        let due = due.into_iter().map(|(offsets, _)| offsets);
+        let waiting = waiting.into_iter().map(|(offsets, _)| offsets);
+        due.chain(waiting).map(|it| self.finish(it)).collect()
     }
 
     fn finish(&mut self, offsets: Range<Offset>) -> Step {

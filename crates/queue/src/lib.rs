@@ -15,8 +15,8 @@ mod state;
 mod tests;
 
 pub use delivery::{
-    Acknowledgement, Acquired, Claim, Counts, DeadRecords, Delivery, Demand, Holder, NotLocked,
-    Now, Outcome, Read, ReopenRefusal, Rules,
+    Acknowledgement, Acquired, Claim, Counts, DeadRecords, Delivery, Demand, Holder, KeyHash,
+    KeyedRecord, Keys, LongestKey, NotLocked, Now, Outcome, Read, ReopenRefusal, Rules,
 };
 pub use redrives::RedrivePosition;
 pub use state::{Backoff, SharePartition, SharePartitions, Step, decode_steps, encode_steps};

@@ -49,6 +49,10 @@ impl<V: Clone + Eq> Ranges<V> {
         self.map.iter().map(|(range, value)| (range.clone(), value))
     }
 
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = Range<Offset>> {
+        self.iter().map(|(offsets, _)| offsets)
+    }
+
     pub(crate) fn contains(&self, offset: Offset) -> bool {
         self.map.contains_key(&offset)
     }
@@ -107,6 +111,17 @@ impl<V: Clone + Eq> Ranges<V> {
             self.map.remove(offsets);
         }
         taken
+    }
+
+    /// Moves one offset with its value to another map, if this one has it.
+    pub(crate) fn move_to(&mut self, other: &mut Self, offset: Offset) {
+        let Some(value) = self.get(offset).cloned() else {
+            return;
+        };
+
+        self.map.remove(offset..offset + 1);
+        self.count -= 1;
+        other.insert(offset..offset + 1, value);
     }
 
     /// Removes and returns the ranges whose value is `wanted`.

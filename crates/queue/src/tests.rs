@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod order;
 mod scenarios;
 
 use std::collections::VecDeque;
@@ -18,12 +19,14 @@ const RULES: Rules = Rules {
     deliveries_max: 4,
     locks_max: 6,
     open_max: 12,
+    blocked_max: 0,
     dead_max: 3,
     backoff_ms: 10,
     backoff_max_ms: 25,
     jitter_percent: 0,
     delay_ms: 0,
     has_dead_letters: true,
+    is_ordered: false,
 };
 const BATCH: i64 = 4;
 
@@ -37,6 +40,7 @@ struct Row {
     is_dead: bool,
     is_finished: bool,
     is_absent: bool,
+    is_undecodable: bool,
     is_decided: bool,
     /// The holder and the end of its lock.
     lock: Option<(u64, i64)>,
@@ -45,6 +49,7 @@ struct Row {
 struct World {
     rules: Rules,
     rows: Vec<Row>,
+    key_of: fn(i64) -> Option<i64>,
     start: Offset,
     state: SharePartitions,
     leader: Delivery,
@@ -71,18 +76,20 @@ impl World {
         let mut world = Self {
             rules,
             rows,
+            key_of: |_| None,
             start: Offset::ZERO,
             state,
             leader,
             pending: VecDeque::new(),
             now: Now::default(),
         };
-        world.follow_delay();
+        world.follow_rules();
         world
     }
 
-    fn follow_delay(&mut self) {
+    fn follow_rules(&mut self) {
         let end = self.end();
+        self.leader.follow_order(&self.rules, self.now);
         if self.leader.has_delay(&self.rules) {
             let share = self.state.get(ID).unwrap();
             self.pending
@@ -97,7 +104,7 @@ impl World {
             ..Row::default()
         });
         self.state.note_arrivals(self.end(), self.now.wall_ms);
-        self.follow_delay();
+        self.follow_rules();
     }
 
     fn claim(&mut self, holder: u64, offset: i64, delivery: u16) -> bool {
@@ -154,6 +161,7 @@ impl World {
             let read = Read {
                 present: present.map(|it| at(it..it + 1)).collect(),
                 covered: wanted.start..end,
+                keys: self.read_keys(&wanted, end),
             };
             let (acquired, steps) =
                 self.leader
@@ -172,6 +180,7 @@ impl World {
                 }
                 assert!(one.delivery <= rules.deliveries_max);
                 is_alone |= one.delivery > 2 && one.delivery == rules.deliveries_max;
+                (one.offsets.start.0..one.offsets.end.0).for_each(|it| self.check_order(it));
                 got.extend(one.offsets.start.0..one.offsets.end.0);
             }
             floor = end;
@@ -209,7 +218,7 @@ impl World {
     fn pass(&mut self, ms: i64) {
         self.now.monotonic_ms += ms;
         self.now.wall_ms += ms;
-        self.follow_delay();
+        self.follow_rules();
         self.pending.extend(self.leader.tick(&self.rules, self.now));
         for row in &mut self.rows {
             row.lock.take_if(|it| it.1 <= self.now.monotonic_ms);
@@ -273,9 +282,10 @@ impl World {
     fn fail_over(&mut self) {
         self.state = SharePartitions::decode(&self.state.encode()).unwrap();
         self.leader = Delivery::resume(self.state.get(ID).unwrap(), self.now);
+        self.leader.take_over(self.end(), self.now);
         self.leader.trim_before(self.start);
         self.pending.clear();
-        self.follow_delay();
+        self.follow_rules();
 
         for row in &mut self.rows {
             row.lock = None;
@@ -357,7 +367,7 @@ impl World {
             rows.iter().filter(|it| it.lock.is_some()).count() as u64
         );
         assert!(
-            counts.open <= self.rules.open_max + BATCH as u64,
+            counts.open <= self.rules.open_max + self.rules.blocked_max + BATCH as u64,
             "{counts:?}"
         );
         let ends = rows.iter().filter_map(|it| Some(it.lock?.1));

@@ -85,6 +85,15 @@ impl IndexedBatch {
         self.positions.iter().map(|it| self.offset_of(it))
     }
 
+    /// The offsets and keys of its records from the offset `from` on, in ascending order.
+    pub fn keys_from(&self, from: Offset) -> impl Iterator<Item = (Offset, Option<&[u8]>)> {
+        let mut rest = &self.payload[self.start_of(from)..];
+        std::iter::from_fn(move || {
+            let record = read_record(&mut rest, |_, _| ()).ok()?;
+            Some((record.offset_in(&self.header), record.key))
+        })
+    }
+
     /// Whether [`Self::part`] returns these records without compressing them.
     #[must_use]
     pub fn is_small_part(&self, wanted: &[Range<Offset>]) -> bool {

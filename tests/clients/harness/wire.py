@@ -99,11 +99,12 @@ class Reader:
                 return number
 
 
-def _batch(values):
+def _batch(values, keys=None):
     now = int(time.time() * 1000)
     records = b""
     for delta, value in enumerate(values):
-        body = b"\0" + varint(0) + varint(delta) + varint(-1) + varint(len(value)) + value + varint(0)
+        key = varint(len(keys[delta])) + keys[delta] if keys else varint(-1)
+        body = b"\0" + varint(0) + varint(delta) + key + varint(len(value)) + value + varint(0)
         records += varint(len(body)) + body
     tail = struct.pack(">hiqqqhii", 0, len(values) - 1, now, now, -1, -1, -1, len(values)) + records
     return struct.pack(">qiibI", 0, len(tail) + 9, -1, 2, crc32c(tail)) + tail
@@ -329,9 +330,9 @@ class Wire:
                 raise failure
             time.sleep(0.1)
 
-    def produce(self, topic, partition, values):
+    def produce(self, topic, partition, values, keys=None):
         """Writes a batch and gives the offset of its first record."""
-        return self.produce_batch(topic, partition, _batch(values), PRODUCE)
+        return self.produce_batch(topic, partition, _batch(values, keys), PRODUCE)
 
     def produce_batch(self, topic: str, partition: int, data: bytes, api: tuple[int, int] = PRODUCE_ANY_CODEC) -> int:
         """Writes an encoded batch and returns the offset of its first record."""

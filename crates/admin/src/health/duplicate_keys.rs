@@ -57,9 +57,16 @@ async fn check(client: &Client, topic: TopicInfo) -> Option<FindingRow> {
     hidden.ok()?.as_ref().map(finding)
 }
 
+/// The beginning of a record's key, with everything but printable ASCII escaped.
+pub(super) fn shown_key(message: &Message) -> String {
+    let key = message.key.as_deref().unwrap_or_default();
+    key[..key.len().min(KEY_BYTES_SHOWN)]
+        .escape_ascii()
+        .to_string()
+}
+
 fn finding(hidden: &Message) -> FindingRow {
-    let key = hidden.key.as_deref().unwrap_or_default();
-    let key = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
+    let key = shown_key(hidden);
     FindingRow {
         severity: Severity::Warning,
         finding: "keys_in_several_partitions".to_owned(),

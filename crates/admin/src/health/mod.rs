@@ -1,6 +1,7 @@
 //! Judges the cluster and its clients, for `floe doctor`, `floe cluster status` and the console.
 
 mod advice;
+mod blocked_keys;
 mod diagnosis;
 mod duplicate_keys;
 mod outage;

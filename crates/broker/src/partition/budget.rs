@@ -77,7 +77,7 @@ impl Charge {
     }
 
     /// Sets the number of entries. The caller holds the lock of what it counts.
-    pub(super) fn set(&self, count: usize) {
+    pub(crate) fn set(&self, count: usize) {
         let (old, new) = (self.count.load(Relaxed), count as u64);
         let Some(meter) = self.meter.as_ref().filter(|_| old != new) else {
             return;
@@ -213,6 +213,11 @@ impl StateBudgets {
     /// The estimated memory of the state of share groups in all replicas.
     pub(crate) fn share_bytes(&self) -> u64 {
         self.share_bytes.used.load(Relaxed)
+    }
+
+    /// A charge for further bytes of that state, which only a leader has.
+    pub(crate) fn share_charge(&self) -> Charge {
+        Charge::of(&self.share_bytes, 0)
     }
 
     /// How many refused batches the replicas remember, and the limit.

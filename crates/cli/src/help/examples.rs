@@ -72,6 +72,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe group delete billing",
     "floe queue create mailer --topic emails",
     "floe queue create mailer --topic emails --config share.delivery.count.limit=3",
+    "floe queue create notifier --topic notifications --ordered",
     "floe queue alter mailer --set share.retry.backoff.ms=5s",
     "floe queue alter mailer --delay 10m --jitter 20",
     "floe queue alter mailer --remove-topic emails --dry-run",

@@ -59,6 +59,13 @@ impl Api {
             status.healthy = false;
         }
 
+        let mut diagnosis = snapshot.diagnosis.clone();
+        if self.options.records
+            && let Ok(client) = self.poller.client().await
+        {
+            Box::pin(diagnosis.name_blocked_keys(client)).await;
+        }
+
         let mut gaps = snapshot.node_gaps();
         gaps.add_all(snapshot.coordinator_gaps());
         gaps.add_all(&snapshot.topic_gaps(&snapshot.topics));
@@ -70,7 +77,7 @@ impl Api {
                 "user": principal.user.as_ref().map(UserName::as_str),
                 "summary": summary,
                 "status": status,
-                "diagnosis": snapshot.diagnosis,
+                "diagnosis": diagnosis,
                 "backup_warning": snapshot.backup_warning,
                 "nodes": nodes.collect::<Vec<_>>(),
                 "groups": groups.collect::<Vec<_>>(),

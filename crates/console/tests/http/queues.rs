@@ -199,3 +199,46 @@ async fn a_change_of_a_topic_names_the_jobs_that_it_drops_and_the_conflicts_that
     assert_eq!(deleted["dropped_jobs"][0]["jobs"], 3, "{deleted}");
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_names_a_blocked_key_only_if_the_console_shows_records() {
+    for shows_records in [true, false] {
+        let few = |config: &mut NodeConfig| config.share_open_max = 2;
+        let served = serve_tuned(Env::real().unwrap(), shows_records, false, &few).await;
+        let client = fill(&served).await;
+        let queue = client
+            .admin()
+            .alter_queue("ordered")
+            .create()
+            .topic("texts");
+        let queue = queue.config("share.key.ordering.enable", "true");
+        queue.send().await.unwrap();
+
+        let producer = client.producer("texts").build().await.unwrap();
+        for _ in 0..12 {
+            let record = Record::new("hello").key("order-7");
+            producer.send(record).await.unwrap();
+        }
+        let mut jobs = client.queue("ordered").build().await.unwrap();
+        let stuck = jobs.try_next().await.unwrap();
+
+        let blocked = async || {
+            let cluster = served.get("/api/v1/cluster").await;
+            let mut findings = cluster["diagnosis"]["findings"].as_array()?.iter();
+            let found = findings.find(|it| it["finding"] == "queue_key_blocked")?;
+            Some(found["what"].as_str()?.to_owned())
+        };
+        let end = if shows_records {
+            "at offset 0, which is 'order-7'"
+        } else {
+            "at offset 0"
+        };
+        eventually("the finding", async || {
+            blocked().await.is_some_and(|what| what.ends_with(end))
+        })
+        .await;
+
+        drop(stuck);
+        served.stop().await;
+    }
+}

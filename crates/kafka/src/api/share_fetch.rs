@@ -4,6 +4,7 @@
 //! and `BatchSize` are ignored. Within a session, it omits the partitions that have nothing to report.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::TopicId;
+use futures::future::maybe_done;
 
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
@@ -105,6 +107,12 @@ async fn serve(
 
     let commits =
         acknowledgements::apply(cx, &session, &request.topics, &denied, request.is_renew_ack).await;
+    let mut commits = pin!(maybe_done(commits));
+    if is_ordered(cx, &session) {
+        // The commits release the next records of their keys, which lie closer together than those of the other keys.
+        commits.as_mut().await;
+    }
+
     let mut throttle_time_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
     let mut reads = Reads::new();
     if epoch == CLOSE_EPOCH {
@@ -119,9 +127,9 @@ async fn serve(
         hints: LeaderHints::new(cx),
         partitions: BTreeMap::new(),
     };
-    let commits = commits.await;
+    commits.as_mut().await;
     named.into_iter().for_each(|key| _ = response.of(key));
-    response.add_commits(commits);
+    response.add_commits(commits.take_output().unwrap_or_default());
     if let bytes @ 1.. = response.add_reads(reads) {
         throttle_time_ms = cx.charge(QuotaKey::ConsumerByteRate, bytes as f64);
     }
@@ -143,6 +151,11 @@ async fn serve(
         node_endpoints: response.hints.into_endpoints(),
         ..ShareFetchResponse::default()
     })
+}
+
+fn is_ordered(cx: &RequestContext, session: &ShareSession) -> bool {
+    let state = cx.broker().metadata_state();
+    state.shares().settings(session.group()).is_ordered
 }
 
 /// The partitions of a request and of its session.

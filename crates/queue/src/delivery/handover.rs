@@ -1,7 +1,8 @@
 //! Lets a consumer keep a running job when the leader changes (ADR 89).
 //!
 //! The consumer *claims* its record from the new leader. Before a planned change, the old leader *holds* the locked
-//! records, which is a backoff without a failure, so that no fetch is faster than the claim.
+//! records, which is a backoff without a failure, so that no fetch is faster than the claim. A crash leaves no hold, so
+//! the new leader of an ordered queue delivers nothing for as long.
 //!
 //! Invariant: a claim succeeds only if nobody else has the lock, and the claimed delivery has not ended.
 
@@ -58,14 +59,40 @@ impl Delivery {
         self.paused_until_ms.is_some()
     }
 
-    /// Whether a waiting record may be a running job that its consumer has yet to claim.
+    /// Notes that the state is that of an earlier leader, which may have delivered any unfinished record below `end`.
+    pub fn take_over(&mut self, end: Offset, now: Now) {
+        if self.first_unfinished_offset() < end {
+            self.taken_over_ms = Some(now.monotonic_ms);
+        }
+    }
+
+    /// Suspends deliveries after a takeover. Otherwise a second consumer could finish a running job and start its successor.
+    pub(super) fn wait_for_claims(&mut self, rules: &Rules, now: Now) {
+        let wait_ms = i64::from(HOLD_MS.min(rules.lock_ms));
+        let end_ms = self.taken_over_ms.map(|at_ms| at_ms + wait_ms);
+        self.claims_end_ms = end_ms.filter(|&end_ms| now.monotonic_ms < end_ms);
+    }
+
+    /// Whether a record that is not locked may be a running job that its consumer has yet to claim.
     pub(super) fn awaits_claims(&self) -> bool {
+        if self.claims_end_ms.is_some() {
+            return true;
+        }
+
         let Some(end_ms) = self.holds_end_ms else {
             return false;
         };
         self.waiting
             .iter()
             .any(|(_, waiting)| waiting.until_ms <= end_ms)
+    }
+
+    /// How many records a claim may open. In an ordered queue, the earlier leader may have passed blocked ones.
+    fn claim_room(&self, rules: &Rules) -> u64 {
+        if self.order.is_none() {
+            return self.open_room(rules);
+        }
+        (rules.open_max + rules.blocked_max).saturating_sub(self.counts().open)
     }
 
     /// Locks a record below `end` without delivering it. As with acknowledgements, a trimmed record is ignored.
@@ -89,13 +116,17 @@ impl Delivery {
 
         // A leader that has crashed leaves no trace of first deliveries.
         if failures == 0 && offset < end {
-            self.open_before(offset + 1, self.open_room(rules));
+            self.open_before(offset + 1, self.claim_room(rules));
         }
 
         // With another number of failures, the claimed delivery is not the current one.
         let known_failures = match self.waiting.get(offset) {
             Some(waiting) => Some(waiting.failures),
-            None => self.available.get(offset).copied(),
+            None => self
+                .available
+                .get(offset)
+                .or(self.blocked.get(offset))
+                .copied(),
         };
         if known_failures != Some(failures) {
             return Err(NotLocked);
@@ -104,6 +135,7 @@ impl Delivery {
         let offsets = offset..offset + 1;
         self.waiting.take(offsets.clone());
         self.available.take(offsets.clone());
+        self.blocked.take(offsets.clone());
         let lock = Lock {
             holder,
             failures,

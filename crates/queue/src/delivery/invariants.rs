@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Every open record lies between the log start offset and the cursor.
 //! - An open record is in exactly one state, so a locked record cannot be delivered to a second consumer.
+//! - A blocked record follows an open one with its key, whose end makes it due.
 //! - The deadline is no later than the end of any lock or backoff, so none of them lasts forever.
 
 use std::ops::Range;
@@ -26,7 +27,18 @@ impl Delivery {
         self.check_state("committing", &self.committing);
         self.check_state("waiting", &self.waiting);
         self.check_state("dead", &self.dead);
+        self.check_state("blocked", &self.blocked);
 
+        for offsets in self.blocked.offsets().take(CHECKED_RANGES_MAX) {
+            let successor = self
+                .order
+                .as_ref()
+                .and_then(|it| it.first_successor(&offsets));
+            assert!(
+                successor == Some(offsets.start),
+                "no earlier record blocks {offsets:?}"
+            );
+        }
         for (offsets, lock) in self.locked.iter().take(CHECKED_RANGES_MAX) {
             self.check_deadline(&offsets, lock.until_ms);
         }
@@ -51,6 +63,7 @@ impl Delivery {
                 + u8::from(self.locked.overlaps(&offsets))
                 + u8::from(self.committing.overlaps(&offsets))
                 + u8::from(self.waiting.overlaps(&offsets))
+                + u8::from(self.blocked.overlaps(&offsets))
                 + u8::from(self.dead.overlaps(&offsets));
             assert!(
                 state_count == 1,

@@ -7,12 +7,14 @@
 //! - Once records have used half of their deliveries they are *throttled*: a response has only records with the same
 //!   number of failures, and each further failure halves it. The last delivery is alone, so a record that crashes its
 //!   consumers does not take its neighbors along. These are Kafka's rules.
+//! - In an ordered queue, a record is locked only if no earlier open record has its key, or an unknown one.
 
 use std::ops::Range;
 
 use floe_model::Offset;
 
-use super::{Delivery, Holder, Lock, Now, Rules};
+use super::order::span_of;
+use super::{Delivery, Holder, Keys, Lock, Now, Rules};
 use crate::Step;
 use crate::ranges::{first_of, intersection, length};
 
@@ -81,6 +83,8 @@ pub struct Read {
     pub covered: Range<Offset>,
     /// Those that hold a deliverable record, in ascending order.
     pub present: Vec<Range<Offset>>,
+    /// Their keys, if [`Delivery::first_unknown_key`] has asked for them.
+    pub keys: Option<Keys>,
 }
 
 /// Records that were locked together.
@@ -105,7 +109,10 @@ fn halvings(failures: u16, is_native: bool, rules: &Rules) -> u32 {
 }
 
 /// The first part of `offsets` whose records are all present or all absent, and whether they are present.
-fn first_part(offsets: &Range<Offset>, present: &[Range<Offset>]) -> (Range<Offset>, bool) {
+pub(super) fn first_part(
+    offsets: &Range<Offset>,
+    present: &[Range<Offset>],
+) -> (Range<Offset>, bool) {
     let next_index = present.partition_point(|range| range.end <= offsets.start);
     match present.get(next_index) {
         Some(next) if next.start <= offsets.start => (intersection(next, offsets), true),
@@ -118,6 +125,7 @@ impl Delivery {
     /// How many more records may be locked.
     fn lock_room(&self, demand: &Demand, rules: &Rules) -> u64 {
         if self.dead.offset_count() >= rules.dead_max
+            || self.claims_end_ms.is_some()
             || (demand.is_native && self.is_handing_over())
         {
             return 0;
@@ -165,6 +173,10 @@ impl Delivery {
         demand: &Demand,
         rules: &Rules,
     ) -> Option<Range<Offset>> {
+        if self.order.is_some() {
+            return self.wanted_in_order(&readable, demand, rules);
+        }
+
         let (offsets, failures) = self.first_deliverable(readable, demand, rules)?;
         let count = self.throttled(*demand, failures, rules).records;
         let wanted = self.within_limits(&offsets, count, demand, rules);
@@ -176,6 +188,31 @@ impl Delivery {
         }
     }
 
+    /// The due records of an ordered queue lie between blocked ones, so one read covers several ranges of them. If none is
+    /// due, the read is for further keys.
+    fn wanted_in_order(
+        &self,
+        readable: &Range<Offset>,
+        demand: &Demand,
+        rules: &Rules,
+    ) -> Option<Range<Offset>> {
+        let room = self.lock_room(demand, rules);
+        if room == 0 || demand.is_met() {
+            return None;
+        }
+
+        let known = readable.start..readable.end.min(self.known_keys_end());
+        match self.first_deliverable(known.clone(), demand, rules) {
+            Some((first, failures)) => {
+                let count = self.throttled(*demand, failures, rules).records;
+                let due = self.available.within(first.start..known.end);
+                span_of(due.map(|(offsets, _)| offsets), count.min(room))
+            }
+            None if demand.admits(0, rules) => self.wanted_keys(readable, rules),
+            None => None,
+        }
+    }
+
     /// The first offset that has been neither delivered nor passed.
     #[must_use]
     pub fn first_new_offset(&self) -> Offset {
@@ -183,8 +220,13 @@ impl Delivery {
     }
 
     /// Notes that the first new record cannot be read. If that lasts, delivery continues at `end`. The records before it
-    /// become open, so this has no effect if they would take more than half of the room for open records.
+    /// become open, so this has no effect if they would take more than half of the room for open records. An ordered queue
+    /// cannot pass records without their keys.
     pub fn pass_unreadable(&mut self, end: Offset, rules: &Rules, now: Now) {
+        if self.order.is_some() {
+            return;
+        }
+
         let offset = self.cursor;
         self.stall.take_if(|stall| stall.offset != offset);
         let stall = self.stall.get_or_insert(Stall {
@@ -208,8 +250,8 @@ impl Delivery {
         now: Now,
     ) -> (Vec<Acquired>, Vec<Step>) {
         let mut acquired = Vec::new();
-        let mut steps = Vec::new();
-        let mut rest = read.covered.clone();
+        let mut steps = self.learn_keys(read, rules);
+        let mut rest = read.covered.start..read.covered.end.min(self.known_keys_end());
         self.retry_batch = match self.available.offset_count() {
             0 => 0,
             due => due.max(self.retry_batch),
@@ -219,7 +261,8 @@ impl Delivery {
             let (mut offsets, is_present) = first_part(&offsets, &read.present);
             let throttled = self.throttled(*demand, failures, rules);
             if is_present {
-                let count = if throttled.is_strict {
+                // A read of an ordered queue can cover far more records than were wanted.
+                let count = if throttled.is_strict || self.order.is_some() {
                     throttled.records
                 } else {
                     u64::MAX
@@ -228,6 +271,14 @@ impl Delivery {
             }
             if offsets.is_empty() {
                 break;
+            }
+
+            if is_present && let Some(successor) = self.first_successor(&offsets) {
+                if successor == offsets.start {
+                    self.available.move_to(&mut self.blocked, successor);
+                    continue;
+                }
+                offsets.end = successor;
             }
 
             self.available.take(offsets.clone());
@@ -257,6 +308,11 @@ impl Delivery {
 
         self.check_invariants();
         (acquired, steps)
+    }
+
+    /// The first of the due `offsets` that an earlier record with its key blocks.
+    fn first_successor(&self, offsets: &Range<Offset>) -> Option<Offset> {
+        self.order.as_ref()?.first_successor(offsets)
     }
 
     /// The first offsets within `covered` that are due and may join the response, with their failed deliveries.

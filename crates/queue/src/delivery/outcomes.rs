@@ -113,13 +113,14 @@ impl Delivery {
         self.acknowledge(holder, &from_start, rules, now)
     }
 
-    fn first_unfinished_offset(&self) -> Offset {
+    pub(super) fn first_unfinished_offset(&self) -> Offset {
         let firsts = [
             self.available.first_offset(),
             self.locked.first_offset(),
             self.committing.first_offset(),
             self.waiting.first_offset(),
             self.dead.first_offset(),
+            self.blocked.first_offset(),
         ];
         firsts.into_iter().flatten().fold(self.cursor, Offset::min)
     }

@@ -40,17 +40,19 @@ impl Delivery {
         let is_finished = |&offset: &Offset| {
             (self.log_start..self.cursor).contains(&offset)
                 && !self.available.contains(offset)
+                && !self.blocked.contains(offset)
                 && !self.locked.contains(offset)
                 && !self.waiting.contains(offset)
         };
         let finished: Vec<_> = offsets.iter().copied().filter(is_finished).collect();
-        if !finished.is_empty() && self.open_room(rules) == 0 {
+        if !finished.is_empty() && self.room_for_new(rules) == 0 {
             return Err(ReopenRefusal::Full);
         }
 
         let mut steps = Vec::new();
         for run in finished.chunk_by(|one, next| *one + 1 == *next) {
             let offsets = run[0]..run[run.len() - 1] + 1;
+            self.note_unread(offsets.clone());
             self.committing.insert(offsets.clone(), Becoming::Open);
             steps.push(Step::Reopen(offsets));
         }

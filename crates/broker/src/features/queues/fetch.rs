@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::ShareStart;
 use floe_model::{GroupName, Offset, SubscriptionId};
 use floe_queue::{Acquired, Demand};
 use floe_record::StampedBatch;
@@ -23,6 +22,7 @@ use tokio::time::timeout;
 use super::Queues;
 use super::assignment::{ShareAssignment, SlotState};
 use super::leader::LeaderState;
+use super::reading::size_of_all;
 use super::sessions::{Member, ShareSession};
 use crate::core::hold;
 use crate::error::Error;
@@ -79,6 +79,8 @@ pub(super) struct Source {
 enum ReadOutcome {
     /// It has covered the offsets below this one.
     CoveredUpTo(Offset),
+    /// It has locked nothing, but has found the keys of the offsets below this one.
+    KeysUpTo(Offset),
     /// The records are being loaded from the bucket.
     Loading,
     /// The response or the node has no room for them.
@@ -136,35 +138,6 @@ impl Queues {
             self.changed.now(partition.group());
         }
         Ok(Some(Source { leader, id, number }))
-    }
-
-    /// Subscribes the group to the request's topics of which this node leads a partition. Returns the refusals.
-    async fn subscribe_to_new_topics(&self, group: &GroupName, request: &ShareFetch) -> ShareReads {
-        let start = if request.is_native {
-            ShareStart::Earliest
-        } else {
-            ShareStart::Latest
-        };
-        let is_leader = |key: &PartitionKey| {
-            let partition = self.core.partitions.get(key);
-            partition.is_some_and(|partition| partition.serving_epoch().is_ok())
-        };
-
-        let state = self.core.metadata.state();
-        let mut refused = ShareReads::new();
-        for &topic_id in request.partitions.topics() {
-            if state.shares().subscription(group, &topic_id).is_some() {
-                continue;
-            }
-
-            let keys = request.partitions.keys_of(topic_id);
-            if keys.iter().any(is_leader)
-                && let Err(error) = Box::pin(self.subscribe(group, topic_id, start)).await
-            {
-                refused.extend(keys.iter().map(|key| (*key, Err(error.clone()))));
-            }
-        }
-        refused
     }
 
     fn isolation_of(&self, group: &GroupName, request: &ShareFetch) -> Isolation {
@@ -354,14 +327,20 @@ impl Pass<'_> {
 
         let mut floor = Offset::ZERO;
         let mut outcome = Ok(());
-        for _ in 0..READS_MAX {
+        for read_count in 0..READS_MAX {
             let Some(wanted) = self.wanted(source, floor) else {
-                break;
+                return outcome;
             };
+            if read_count == 0 && !leader.confirm(self.queues).await {
+                self.retry_soon();
+                return outcome;
+            }
 
             floor = match self.take(source, wanted.clone(), locked).await {
                 Ok(ReadOutcome::CoveredUpTo(end)) => end,
-                Ok(ReadOutcome::NoRoom) => break,
+                Ok(ReadOutcome::KeysUpTo(end)) if locked.acquired.is_empty() => end,
+                // Records that are locked do not wait for a search among blocked ones.
+                Ok(ReadOutcome::KeysUpTo(_) | ReadOutcome::NoRoom) => return outcome,
                 Ok(ReadOutcome::Loading) => self.skip(source, &wanted),
                 Err(error @ (Error::StorageFailed | Error::OffsetNotAvailable)) => {
                     outcome = Err(error);
@@ -370,6 +349,9 @@ impl Pass<'_> {
                 Err(error) => return Err(error),
             };
         }
+
+        // Nothing announces the records that lie beyond a long run of blocked ones.
+        self.waits.push(tokio::task::yield_now().boxed());
         outcome
     }
 
@@ -423,9 +405,8 @@ impl Pass<'_> {
     ) -> Result<ReadOutcome, Error> {
         let queues = self.queues;
         let partition = &*source.leader.partition;
-        let from = wanted.start;
-
-        let guess_bytes = usize::try_from(wanted.end - from).unwrap_or(0) * RECORD_BYTES_GUESS;
+        let guess_bytes =
+            usize::try_from(wanted.end - wanted.start).unwrap_or(0) * RECORD_BYTES_GUESS;
         let asked_bytes = guess_bytes.min(self.bytes_max - self.bytes);
         let largest_bytes = partition
             .produce_policy(&queues.core.metadata.state())
@@ -435,9 +416,10 @@ impl Pass<'_> {
             return Ok(ReadOutcome::NoRoom);
         };
 
-        let read = queues
-            .fetching
-            .read_range(partition, wanted, asked_bytes, self.isolation);
+        let read =
+            queues
+                .fetching
+                .read_range(partition, wanted.clone(), asked_bytes, self.isolation);
         let mut batches = match read.await? {
             Ok(batches) => batches,
             Err(load) => {
@@ -450,9 +432,7 @@ impl Pass<'_> {
             return Ok(ReadOutcome::NoRoom);
         }
 
-        let read = queues
-            .describe_read(partition.group(), from, &batches)
-            .await?;
+        let read = queues.describe_for(source, &wanted, &batches).await?;
         let decided = source
             .leader
             .decide(queues, source.id, |delivery, rules, now| {
@@ -472,6 +452,8 @@ impl Pass<'_> {
             self.bytes += size_of_all(&batches);
             locked.batches.append(&mut batches);
             locked.acquired.extend(acquired);
+        } else if let Some(keys) = read.keys {
+            return Ok(ReadOutcome::KeysUpTo(keys.offsets.end));
         }
         Ok(ReadOutcome::CoveredUpTo(read.covered.end))
     }
@@ -488,8 +470,4 @@ impl Pass<'_> {
             .await
             .ok()
     }
-}
-
-fn size_of_all(batches: &[StampedBatch]) -> usize {
-    batches.iter().map(StampedBatch::size_bytes).sum()
 }

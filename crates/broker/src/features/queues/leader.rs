@@ -1,15 +1,14 @@
-//! The share partitions of one partition during one leader epoch, and the task that commits their steps.
+//! The share partitions of one partition during one leader epoch.
 //!
-//! Invariants:
-//! - Steps are committed in the order in which they were decided, one entry at a time.
-//! - An entry is repeated until it is committed or the epoch ends, so its records stay reserved after a timeout.
-//! - From the decision to begin again until that step is committed, a share partition has no [`Delivery`].
+//! Invariant: from the decision to begin again until that step is committed, a share partition has no [`Delivery`].
+
+mod lease;
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::yield_to_ready_tasks;
 use floe_model::{GroupName, LeaderEpoch, Offset, SubscriptionId};
 use floe_queue::{Counts, Delivery, Now, Rules, Step};
 use floe_raft::RoleState;
@@ -18,12 +17,10 @@ use tokio::sync::oneshot;
 
 use super::{Queues, dead_letters};
 use crate::error::Error;
+use crate::partition::Partition;
+use crate::partition::budget::Charge;
 use crate::partition::news::Watchers;
-use crate::partition::{Control, Partition};
 
-/// An entry takes no further decision once it has this many steps.
-const ENTRY_STEPS: usize = 2048;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a request waits for its steps to be committed.
 const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 /// Each tick examines all locks and backoffs of the partition.
@@ -37,15 +34,18 @@ struct LoadedSharePartition {
     delivery: Option<Delivery>,
     /// Held while a fetch reads, so that two fetches do not read the same records.
     reading: Arc<tokio::sync::Mutex<()>>,
+    /// The memory of an ordered queue's keys.
+    key_bytes: Charge,
 }
 
 impl LoadedSharePartition {
-    fn new(group: &GroupName, number: u64, delivery: Option<Delivery>) -> Self {
+    fn new(queues: &Queues, group: &GroupName, number: u64, delivery: Option<Delivery>) -> Self {
         Self {
             group: group.clone(),
             number,
             delivery,
             reading: Arc::default(),
+            key_bytes: queues.core.state_budgets.share_charge(),
         }
     }
 }
@@ -83,6 +83,8 @@ struct Inner {
     has_writer: bool,
     has_dead_letter_task: bool,
     timer_at_ms: Option<i64>,
+    /// Until then, by the monotonic clock, a fetch need not ask whether the epoch lasts.
+    leased_until: Duration,
 }
 
 impl Inner {
@@ -188,12 +190,13 @@ impl LeaderState {
             return Some(loaded.number);
         }
 
-        let (number, delivery) = self.resume(id, queues.now())?;
+        let (number, mut delivery) = self.resume(id, queues.now())?;
         if inner.dropping.contains(&id) {
             return None;
         }
+        delivery.take_over(self.partition.log().high_watermark(), queues.now());
 
-        let loaded = LoadedSharePartition::new(group, number, Some(delivery));
+        let loaded = LoadedSharePartition::new(queues, group, number, Some(delivery));
         inner.share_partitions.insert(id, loaded);
         self.start_tasks(queues, &mut inner, id);
 
@@ -233,7 +236,7 @@ impl LeaderState {
         at: Offset,
     ) {
         let mut inner = self.inner.lock();
-        let loaded = LoadedSharePartition::new(group, number, None);
+        let loaded = LoadedSharePartition::new(queues, group, number, None);
         inner.share_partitions.insert(id, loaded);
 
         // In a later entry, the delay would count the backlog as having arrived with this one.
@@ -286,6 +289,16 @@ impl LeaderState {
         summaries
     }
 
+    /// Asks a share partition something that depends on neither the time nor the settings.
+    pub(super) fn query<T>(
+        &self,
+        id: SubscriptionId,
+        query: impl FnOnce(&Delivery) -> Option<T>,
+    ) -> Option<T> {
+        let inner = self.inner.lock();
+        query(inner.share_partitions.get(&id)?.delivery.as_ref()?)
+    }
+
     /// Lets `decide` change a share partition, and commits the steps that it returns. Returns `None` if the share partition
     /// cannot deliver.
     pub(super) fn decide<T>(
@@ -309,9 +322,11 @@ impl LeaderState {
             counters.note_removed(&loaded.group, topic, removed_count, now);
         }
 
+        delivery.follow_order(&rules, now);
         let changed_delay = self.follow_delay(id, delivery, &rules, now);
         let (decided, mut steps) = decide(delivery, &rules, now);
         steps.extend(changed_delay);
+        loaded.key_bytes.set(delivery.key_bytes());
 
         let discarded_count = delivery.take_discarded();
         if discarded_count > 0 {
@@ -416,128 +431,6 @@ impl LeaderState {
             drop(self.change(queues, summary.id, Delivery::tick));
         }
         self.changed.announce();
-    }
-
-    /// Queues steps for the writer task, and starts that task unless it is running.
-    fn submit(
-        self: &Arc<Self>,
-        queues: &Arc<Queues>,
-        inner: &mut Inner,
-        id: SubscriptionId,
-        steps: Vec<Step>,
-    ) -> Commit {
-        if steps.is_empty() {
-            return Commit(None);
-        }
-
-        let (done, commit) = oneshot::channel();
-        inner.writes.push_back(Write {
-            id,
-            steps,
-            done: Some(done),
-        });
-
-        if !inner.has_writer {
-            inner.has_writer = true;
-            queues
-                .core
-                .spawn_until_stop(Arc::clone(self).write_all(Arc::clone(queues)));
-        }
-        Commit(Some(commit))
-    }
-
-    /// Takes the decisions for the next log entry. If there are none, the writer task must end.
-    fn next_entry(&self) -> Option<Vec<Write>> {
-        let mut inner = self.inner.lock();
-
-        let mut writes = Vec::new();
-        let mut step_count = 0;
-        while step_count < ENTRY_STEPS
-            && let Some(write) = inner.writes.pop_front()
-        {
-            step_count += write.steps.len();
-            writes.push(write);
-        }
-
-        inner.has_writer = step_count > 0;
-        if inner.has_writer { Some(writes) } else { None }
-    }
-
-    /// The writer task. It commits the queued decisions until none is left or the epoch ends.
-    async fn write_all(self: Arc<Self>, queues: Arc<Queues>) {
-        // The requests that have already arrived on other connections can share the first entry.
-        yield_to_ready_tasks().await;
-
-        while let Some(mut writes) = self.next_entry() {
-            let steps = writes
-                .iter()
-                .flat_map(|write| write.steps.iter().map(|step| (write.id, step.clone())));
-            let command = Control::Share(steps.collect());
-
-            while let Err(error) = self.partition.control_in(self.epoch, command.clone()).await {
-                self.report_error(&mut writes, &error);
-                if !self.is_current() {
-                    return;
-                }
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-
-            self.committed(&queues, writes);
-        }
-    }
-
-    /// Fails the requests that wait for the current entry or a later one. Their steps stay queued.
-    fn report_error(&self, current: &mut [Write], error: &Error) {
-        let mut inner = self.inner.lock();
-        for write in current.iter_mut().chain(&mut inner.writes) {
-            write.report(Err(error));
-        }
-    }
-
-    /// Applies a committed entry to the leader's state, and answers the requests that wait for it.
-    fn committed(self: &Arc<Self>, queues: &Arc<Queues>, writes: Vec<Write>) {
-        let now = queues.now();
-        let mut inner = self.inner.lock();
-
-        for mut write in writes {
-            for step in &write.steps {
-                self.apply_committed(queues, &mut inner, write.id, step, now);
-            }
-            self.start_tasks(queues, &mut inner, write.id);
-
-            inner.check_invariants(write.id);
-            write.report(Ok(()));
-        }
-
-        self.changed.announce();
-    }
-
-    fn apply_committed(
-        &self,
-        queues: &Queues,
-        inner: &mut Inner,
-        id: SubscriptionId,
-        step: &Step,
-        now: Now,
-    ) {
-        if matches!(step, Step::Drop) {
-            inner.dropping.remove(&id);
-            queues.changed.now(self.partition.group());
-            return;
-        }
-
-        let Some(loaded) = inner.share_partitions.get_mut(&id) else {
-            return;
-        };
-
-        // Delivery resumes only after the newest of several resets.
-        if let Step::Begin { number, .. } = step
-            && *number == loaded.number
-        {
-            loaded.delivery = self.resume(id, now).map(|(_, delivery)| delivery);
-        } else if let Some(delivery) = &mut loaded.delivery {
-            delivery.committed(step, now);
-        }
     }
 }
 

@@ -57,6 +57,11 @@ use crate::report::gauges::Scrape;
 
 /// The limit on the open records of a share partition while the node's budget is exhausted.
 const OPEN_OVER_BUDGET_MAX: u64 = 100;
+/// An ordered queue may have this many times as many blocked records as other open ones.
+const BLOCKED_PER_OPEN: u64 = 10;
+/// The limit on the blocked records of a share partition while half of the node's budget is used. The other half remains
+/// for queues that are not blocked, and for the ranges into which blocked records split as the others are finished.
+const BLOCKED_UNDER_PRESSURE_MAX: u64 = 1_000;
 const DEAD_MAX: u64 = 1_000;
 /// How many partitions write dead letters, or look up their records, at a time. Each holds a few batches in memory.
 const DEAD_LETTER_WRITERS: usize = 4;
@@ -122,8 +127,8 @@ impl Queues {
 
     fn rules(&self, settings: &ShareSettings) -> Rules {
         let config = &self.core.config;
-        let is_within_budget =
-            self.core.state_budgets.share_bytes() < config.share_state_bytes_max as u64;
+        let used_bytes = self.core.state_budgets.share_bytes();
+        let is_within_budget = used_bytes < config.share_state_bytes_max as u64;
         let open_max = if is_within_budget {
             config.share_open_max
         } else {
@@ -135,13 +140,25 @@ impl Queues {
             deliveries_max: settings.deliveries_max,
             locks_max: settings.locks_max.into(),
             open_max,
+            blocked_max: self.blocked_max(used_bytes),
             dead_max: DEAD_MAX,
             backoff_ms: settings.backoff_ms,
             backoff_max_ms: settings.backoff_max_ms,
             jitter_percent: settings.jitter_percent,
             delay_ms: settings.delay_ms,
             has_dead_letters: settings.dead_letter_topic.is_some(),
+            is_ordered: settings.is_ordered,
         }
+    }
+
+    /// The limit on the blocked records of a share partition, if this much of the node's budget is used.
+    fn blocked_max(&self, used_bytes: u64) -> u64 {
+        let config = &self.core.config;
+        let blocked_max = BLOCKED_PER_OPEN * config.share_open_max;
+        if used_bytes < config.share_state_bytes_max as u64 / 2 {
+            return blocked_max;
+        }
+        blocked_max.min(BLOCKED_UNDER_PRESSURE_MAX)
     }
 
     /// The leader's state of a partition, which is created at its first use in an epoch.

@@ -1,4 +1,4 @@
-//! Finds out which offsets of a read hold deliverable records, and removes the others from a response.
+//! Finds out which offsets of a read hold deliverable records and what their keys are, and removes the others from a response.
 //!
 //! Batches are decoded on the decoder threads and cached, unless they are small and uncompressed.
 
@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use floe_model::limits::BATCH_BYTES_MAX;
 use floe_model::{Offset, RaftGroupId};
-use floe_queue::{Acquired, Read};
+use floe_queue::{Acquired, KeyHash, KeyedRecord, Keys, Read};
 use floe_record::{Compression, IndexedBatch, Limits, StampedBatch, retain_records};
 
 use super::Queues;
 use super::decoded::{BatchKey, DecodedBatches};
+use super::fetch::Source;
 use crate::error::Error;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
@@ -23,11 +24,17 @@ pub(super) const LIMITS: Limits = Limits {
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// A read ends after this many ranges of offsets, because a small compacted batch can have millions of holes.
 const RANGES_MAX: usize = 1 << 16;
+/// A read finds at most this many keys, because a batch can have far more records than a queue may open.
+const KEYS_MAX: usize = 4_096;
 
 /// Whether decoding the batch is so quick that neither another thread nor the cache would pay.
 fn is_light(batch: &StampedBatch) -> bool {
     matches!(batch.header().compression(), Ok(Compression::None))
         && batch.size_bytes() <= INLINE_BYTES_MAX
+}
+
+pub(super) fn size_of_all(batches: &[StampedBatch]) -> usize {
+    batches.iter().map(StampedBatch::size_bytes).sum()
 }
 
 fn record_count(batch: &StampedBatch) -> i64 {
@@ -72,6 +79,28 @@ impl InlineWork {
 }
 
 impl Queues {
+    /// Describes the batches that a read of the wanted offsets has returned, with their keys if the queue needs those.
+    pub(super) async fn describe_for(
+        &self,
+        source: &Source,
+        wanted: &Range<Offset>,
+        batches: &[StampedBatch],
+    ) -> Result<Read, Error> {
+        let group = source.leader.partition.group();
+        let mut read = self.describe_read(group, wanted.start, batches).await?;
+
+        let first_unknown = source
+            .leader
+            .query(source.id, |it| it.first_unknown_key(wanted));
+        if let Some(from) = first_unknown
+            && from < read.covered.end
+        {
+            let keys = self.read_keys(group, from..read.covered.end, batches);
+            read.keys = Some(Box::pin(keys).await?);
+        }
+        Ok(read)
+    }
+
     /// Describes the batches that a read from the offset `from` has returned. There must be at least one.
     pub(super) async fn describe_read(
         &self,
@@ -89,7 +118,8 @@ impl Queues {
             let mut sparse = None;
             if is_sparse(batch) {
                 work.add(batch).await;
-                sparse = Box::pin(self.present_in(group, batch, from)).await?;
+                let list = move |decoded: &IndexedBatch| present_from(decoded, from);
+                sparse = Box::pin(self.inspect(group, batch, list)).await?;
             }
 
             match sparse {
@@ -105,18 +135,58 @@ impl Queues {
             }
         }
 
-        let covered = from..end;
-        Ok(Read { covered, present })
+        Ok(Read {
+            covered: from..end,
+            present,
+            keys: None,
+        })
     }
 
-    /// The first ranges of a batch's records from the offset `from` on, or `None` if the batch is malformed.
-    async fn present_in(
+    /// Finds the keys of the first records within `offsets`, which the batches must cover.
+    async fn read_keys(
+        &self,
+        group: RaftGroupId,
+        offsets: Range<Offset>,
+        batches: &[StampedBatch],
+    ) -> Result<Keys, Error> {
+        let from = offsets.start;
+        let mut keys = Keys {
+            offsets,
+            keyed: Vec::new(),
+            undecodable: Vec::new(),
+        };
+
+        let mut work = InlineWork::default();
+        for batch in batches {
+            if batch.next_offset() <= from || record_count(batch) == 0 {
+                continue;
+            }
+
+            work.add(batch).await;
+            let count_max = KEYS_MAX - keys.keyed.len();
+            let list = move |decoded: &IndexedBatch| keys_from(decoded, from, count_max);
+            match self.inspect(group, batch, list).await? {
+                Some(keyed) => keys.keyed.extend(keyed),
+                None => keys
+                    .undecodable
+                    .push(batch.base_offset()..batch.next_offset()),
+            }
+
+            if let Some(last) = keys.keyed.get(KEYS_MAX - 1) {
+                keys.offsets.end = keys.offsets.end.min(last.offset + 1);
+                break;
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Passes the decoded batch to `list`, or returns `None` if the batch is malformed.
+    async fn inspect<T: Send + 'static>(
         &self,
         group: RaftGroupId,
         batch: &StampedBatch,
-        from: Offset,
-    ) -> Result<Option<Vec<Range<Offset>>>, Error> {
-        let list = move |decoded: &IndexedBatch| present_from(decoded, from);
+        list: impl FnOnce(&IndexedBatch) -> T + Send + 'static,
+    ) -> Result<Option<T>, Error> {
         if is_light(batch) {
             return Ok(IndexedBatch::new(batch, &LIMITS).as_ref().ok().map(list));
         }
@@ -258,6 +328,15 @@ fn present_from(decoded: &IndexedBatch, from: Offset) -> Vec<Range<Offset>> {
         }
     }
     present
+}
+
+/// The first `count_max` records from the offset `from` on that have a key.
+fn keys_from(decoded: &IndexedBatch, from: Offset, count_max: usize) -> Vec<KeyedRecord> {
+    let keyed = decoded.keys_from(from).filter_map(|(offset, key)| {
+        let key = KeyHash::of(key?);
+        Some(KeyedRecord { key, offset })
+    });
+    keyed.take(count_max).collect()
 }
 
 /// Builds a batch of only the wanted records, without the cache.

@@ -1,6 +1,7 @@
 //! The metrics, budgets and findings of share groups. A node reports on the partitions that it leads.
 
 pub(super) mod backlog;
+mod blocked_keys;
 mod conflicts;
 pub(super) mod letters;
 mod losses;
@@ -272,6 +273,7 @@ pub(super) fn findings(queues: &Queues) -> Vec<FindingReport> {
     [blocked, full, withheld_copies(queues)]
         .into_iter()
         .flatten()
+        .chain(blocked_keys::findings(queues))
         .chain(expiring_records(queues))
         .chain(lost_records(queues))
         .chain(conflicts::findings(&queues.core))
@@ -313,8 +315,8 @@ fn full_queue(
     let SharePartitionSummary { group, counts, .. } = summary;
     let rules = queues.rules(state.shares().settings(group));
 
-    // Locked records are about to be acknowledged, so they are no sign of trouble.
-    if counts.open - counts.locked < rules.open_max {
+    // Locked records are about to be acknowledged, so they are no sign of trouble. Blocked ones have their own limit.
+    if counts.open - counts.locked - counts.blocked < rules.open_max {
         return None;
     }
 

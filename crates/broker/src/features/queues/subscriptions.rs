@@ -8,11 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{PartitionStart, State, Subscription};
-use floe_model::{Offset, RaftGroupId};
+use floe_metadata::{PartitionStart, ShareStart, State, Subscription};
+use floe_model::{GroupName, Offset, RaftGroupId};
+use floe_rpc::PartitionKey;
 use futures::stream::{self, StreamExt as _};
 
 use super::Queues;
+use super::fetch::{ShareFetch, ShareReads};
 use super::leader::LeaderState;
 use crate::error::Error;
 use crate::features::fetch::Isolation;
@@ -22,6 +24,41 @@ const CONCURRENT_PARTITIONS: usize = 64;
 const RETRY_MS: i64 = 200;
 /// If an older subscription has no state in a repaired partition, the repair has probably lost that state.
 const NEW_FOR_MS: i64 = 60_000;
+
+impl Queues {
+    /// Subscribes the group to the request's topics of which this node leads a partition. Returns the refusals.
+    pub(super) async fn subscribe_to_new_topics(
+        &self,
+        group: &GroupName,
+        request: &ShareFetch,
+    ) -> ShareReads {
+        let start = if request.is_native {
+            ShareStart::Earliest
+        } else {
+            ShareStart::Latest
+        };
+        let is_leader = |key: &PartitionKey| {
+            let partition = self.core.partitions.get(key);
+            partition.is_some_and(|partition| partition.serving_epoch().is_ok())
+        };
+
+        let state = self.core.metadata.state();
+        let mut refused = ShareReads::new();
+        for &topic_id in request.partitions.topics() {
+            if state.shares().subscription(group, &topic_id).is_some() {
+                continue;
+            }
+
+            let keys = request.partitions.keys_of(topic_id);
+            if keys.iter().any(is_leader)
+                && let Err(error) = Box::pin(self.subscribe(group, topic_id, start)).await
+            {
+                refused.extend(keys.iter().map(|key| (*key, Err(error.clone()))));
+            }
+        }
+        refused
+    }
+}
 
 /// Schedules the partitions that a change of the share groups may concern. Runs until the future is dropped.
 pub(super) async fn follow_metadata(queues: Arc<Queues>) {

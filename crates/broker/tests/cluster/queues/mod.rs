@@ -3,6 +3,7 @@
 mod consumers;
 mod dead_letters;
 mod delivery;
+mod order;
 mod recovery;
 mod retention;
 mod sessions;

@@ -143,6 +143,7 @@ async fn diagnose(args: &DoctorArgs, unconnected: Unconnected) -> Result<Report,
         diagnosis.add_orphaned_transactions(&admin, &here).await;
     }
     Box::pin(diagnosis.add_duplicate_keys(&connection.client)).await;
+    Box::pin(diagnosis.name_blocked_keys(&connection.client)).await;
 
     let mut clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
     clients.add_topics_without_backup(&admin).await;

@@ -13,14 +13,14 @@ use floe_process::stderr::say;
 use serde::Serialize;
 
 use super::review::{Planned, Review};
-use super::settings::{TimingArgs, check_key, with};
+use super::settings::{SettingFlags, check_key, with};
 use super::{check, explain};
 use crate::arguments::{ConfirmArgs, ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
 
 /// Arguments of `floe queue alter`.
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("change").required(true).multiple(true).args(["topics", "removed_topics", "settings", "resets", "delay", "jitter"]))]
+#[command(group = ArgGroup::new("change").required(true).multiple(true).args(["topics", "removed_topics", "settings", "resets", "delay", "jitter", "ordered"]))]
 pub(crate) struct AlterArgs {
     /// The queue
     queue: String,
@@ -35,7 +35,7 @@ pub(crate) struct AlterArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
-    timing: TimingArgs,
+    flags: SettingFlags,
     /// A setting that returns to its default; may be repeated
     #[arg(long = "unset", value_name = "KEY", value_delimiter = ',')]
     resets: Vec<String>,
@@ -138,7 +138,7 @@ impl AlterArgs {
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
-    let settings = args.timing.joined_with(&args.settings)?;
+    let settings = args.flags.joined_with(&args.settings)?;
     args.resets.iter().try_for_each(|key| check_key(key))?;
     if let Some(topic) = args.topics.iter().find(|it| args.removes(it)) {
         let what = format!("'{topic}' is both in --topic and in --remove-topic");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use floe_admin::queues::NewQueue;
 use floe_client::AlterQueueRequest;
-use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
+use floe_metadata::{DEAD_LETTER_TOPIC, KEY_ORDERING, SHARE_SETTINGS};
 use floe_model::units::parse_duration;
 use floe_process::failure::CommandError;
 use floe_process::nearest::nearest;
@@ -22,16 +22,19 @@ use crate::connect::connection::Connection;
 
 /// The settings that have flags of their own.
 #[derive(Args, Debug)]
-pub(super) struct TimingArgs {
+pub(super) struct SettingFlags {
     /// Deliver each record only this long after it was produced, up to 24h (share.delivery.delay.ms)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     delay: Option<Duration>,
     /// Shorten each backoff by a random part of up to this percentage (share.retry.backoff.jitter.percent)
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
     jitter: Option<u8>,
+    /// Deliver a record only after the earlier records with its key are finished (share.key.ordering.enable)
+    #[arg(long)]
+    ordered: bool,
 }
 
-impl TimingArgs {
+impl SettingFlags {
     /// Returns these settings together with those given as KEY=VALUE.
     pub(super) fn joined_with(
         &self,
@@ -41,17 +44,18 @@ impl TimingArgs {
         let flagged = [
             (
                 "share.delivery.delay.ms",
-                self.delay.map(|it| it.as_millis()),
+                self.delay.map(|it| it.as_millis().to_string()),
             ),
             (
                 "share.retry.backoff.jitter.percent",
-                self.jitter.map(u128::from),
+                self.jitter.map(|it| it.to_string()),
             ),
+            (KEY_ORDERING, self.ordered.then(|| true.to_string())),
         ];
 
         for (key, value) in flagged {
             if let Some(value) = value
-                && settings.insert(key.to_owned(), value.to_string()).is_some()
+                && settings.insert(key.to_owned(), value).is_some()
             {
                 return Err(CommandError::usage(format!(
                     "{key} is given both as a flag and as a setting"
@@ -74,7 +78,7 @@ pub(crate) struct CreateArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
-    timing: TimingArgs,
+    flags: SettingFlags,
     /// Succeed without a change if the queue exists
     #[arg(long)]
     if_not_exists: bool,
@@ -131,7 +135,7 @@ pub(super) fn announce_creation(queue: &str, target: &str) {
 
 pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { queue, topics, .. } = &args;
-    let chosen = args.timing.joined_with(&args.settings)?;
+    let chosen = args.flags.joined_with(&args.settings)?;
     let new = NewQueue::new(queue, topics, chosen).map_err(|what| {
         CommandError::usage(what).next(format!("name another:  --config {DEAD_LETTER_TOPIC}=TOPIC"))
     })?;

@@ -284,3 +284,32 @@ async fn a_queue_without_settings_prevents_a_promotion_until_it_is_configured() 
     assert_eq!(new.cutover().await, 1);
     old.stop(new).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordered_queue_keeps_its_order_after_a_failover() {
+    let (old, new) = Site::pair(1, &[]).await;
+    let producer = old.client.producer(TOPIC).build().await.unwrap();
+    for key in ["a", "a", "a", "b"] {
+        producer.send(Record::new("job").key(key)).await.unwrap();
+    }
+    old.set_queue(1).await;
+    let queue = old.admin().alter_queue(QUEUE);
+    let queue = queue.config("share.key.ordering.enable", "true");
+    queue.send().await.unwrap();
+
+    new.add(Vec::new()).await.unwrap();
+    new.reaches_offset(4).await;
+    new.queue_reaches(1).await;
+    new.fail_over().await;
+
+    let mut jobs = new.client.queue(QUEUE).in_flight(8).build().await.unwrap();
+    let first = jobs.try_next().await.unwrap().unwrap();
+    let second = jobs.try_next().await.unwrap().unwrap();
+    assert_eq!(first.message().offset, Offset(1));
+    assert_eq!(second.message().offset, Offset(3));
+
+    first.ack().await.unwrap();
+    let third = jobs.try_next().await.unwrap().unwrap();
+    assert_eq!(third.message().offset, Offset(2));
+    old.stop(new).await;
+}

@@ -243,6 +243,42 @@ def backoff(group: Group) -> None:
     group.expect_drained(consumer)
 
 
+def key_order(group: Group) -> None:
+    """A record follows the outcome of the previous one with its key, whichever consumer has that. Kafka has no such setting."""
+    group.create({"share.key.ordering.enable": "true", LOCK_MS: HOUR_MS})
+    keys = ["slow", *(str(number * number % 11) for number in range(60)), "slow"]
+    group.wire.produce(group.topic, 0, [b"job"] * len(keys), [key.encode() for key in keys])
+    consumer = group.join()
+    accepted: set[int] = set()
+
+    def receive() -> list[Delivery]:
+        records = consumer.receive()
+        for one in records:
+            unfinished = [offset for offset in range(one.offset + 1) if keys[offset] == keys[one.offset] and offset not in accepted]
+            check(unfinished == [one.offset], f"received {one} while {unfinished} of its key were unfinished")
+        return records
+
+    def outcome(one: Delivery) -> str:
+        """The first record fails until the other keys are finished, and every third one fails once."""
+        is_slow = one.offset == 0 and len(accepted) < len(keys) - 2
+        return "release" if is_slow or (one.offset % 3 == 1 and one.deliveries == 1) else "accept"
+
+    group.configure({DELIVERY_LIMIT: "1000"})
+    while len(accepted) < len(keys):
+        records = receive()
+        consumer.acknowledge(records, outcome)
+        accepted |= {one.offset for one in records if outcome(one) == "accept"}
+
+    group.wire.produce(group.topic, 0, [b"first"], [b"a"])
+    held = consumer.receive()
+    rival = group.join()
+    group.wire.produce(group.topic, 0, [b"second"], [b"a"])
+    early = rival.poll(2000)
+    check(not early, f"received {early} while another consumer held the previous record of its key")
+    consumer.close()
+    check([one.value for one in held + rival.take(2)] == ["first", "first", "second"], "the retry did not come first")
+
+
 CELLS = {
     "queues: each record to one consumer": each_record_once,
     "queues: assignment": assignment,
@@ -256,4 +292,4 @@ CELLS = {
     "queues: record limit": record_limit,
     "queues: read_committed": read_committed,
 }
-FLOE_CELLS = {"queues: backoff": backoff}
+FLOE_CELLS = {"queues: backoff": backoff, "queues: order of keys": key_order}
