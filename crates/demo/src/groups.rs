@@ -12,7 +12,7 @@ mod notifications;
 pub(crate) use analytics::Analytics;
 pub(crate) use audit::Audit;
 pub(crate) use customer_ui::CustomerUi;
-pub(crate) use notifications::Notifications;
+pub(crate) use notifications::{Notification, Notifications};
 
 use crate::Position;
 
@@ -51,7 +51,7 @@ impl Effects {
     }
 
     /// Returns the messages to customers that have been issued since the last call.
-    pub(crate) fn take_messages(&mut self) -> Vec<String> {
+    pub(crate) fn take_messages(&mut self) -> Vec<Notification> {
         match self {
             Self::Notifications(notifications) => std::mem::take(&mut notifications.outbox),
             Self::CustomerUi(_) | Self::Analytics(_) => Vec::new(),

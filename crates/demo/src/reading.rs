@@ -90,8 +90,9 @@ pub(crate) async fn read(
                 let message = message?;
                 newest_ms = message.timestamp_ms;
                 account.process(&message.value.unwrap_or_default(), map.as_ref());
-                for text in account.effects.take_messages() {
-                    drop(outbox.enqueue(Record::new(text)).await?);
+                for message in account.effects.take_messages() {
+                    let record = Record::new(message.text).key(message.order.to_string());
+                    drop(outbox.enqueue(record).await?);
                 }
             }
             _ = timer.tick() => {

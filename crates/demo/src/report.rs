@@ -69,6 +69,7 @@ impl Report {
         let fine = self.lost == 0
             && groups_fine
             && self.queue.missing == 0
+            && self.queue.figures.out_of_order == 0
             && !self.groups.is_empty()
             && self.acked > 0
             && self.kills >= kills_wanted;
@@ -110,7 +111,8 @@ mod tests {
             report.judged(1).verdict
         };
         assert_eq!(verdict(|_| {}), Verdict::Pass);
-        let failing: [fn(&mut Report); 8] = [
+        let failing: [fn(&mut Report); 9] = [
+            |r| r.queue.figures.out_of_order = 1,
             |r| r.queue.missing = 1,
             |r| r.lost = 1,
             |r| r.kills = 0,
@@ -137,7 +139,7 @@ mod tests {
         let text = serde_json::to_string(&clean().judged(1)).expect("plain data");
         assert_eq!(
             text,
-            r#"{"verdict":"pass","produced":10,"acked":10,"lost":0,"kills":1,"unavailable_ms_max":400,"groups":{"analytics":{"received":10,"missing":0,"duplicates":1,"out_of_order":0,"effects":3,"effects_wrong":0}},"queue":{"messages":0,"missing":0,"workers":0,"sent":0,"retries":0,"dead_letters":0,"duplicates":0}}"#
+            r#"{"verdict":"pass","produced":10,"acked":10,"lost":0,"kills":1,"unavailable_ms_max":400,"groups":{"analytics":{"received":10,"missing":0,"duplicates":1,"out_of_order":0,"effects":3,"effects_wrong":0}},"queue":{"messages":0,"missing":0,"workers":0,"sent":0,"retries":0,"dead_letters":0,"duplicates":0,"out_of_order":0}}"#
         );
     }
 }

@@ -1,13 +1,14 @@
 //! The queue that sends the notifications: several workers, and a provider that sometimes fails.
 //!
-//! The notifications group writes each message to [`OUTBOX`]. The verdict requires that the provider has accepted every
-//! message that the couriers' positions call for, or that the message is in the dead-letter topic.
+//! The notifications group writes each message to [`OUTBOX`], with its order as the key. The queue is ordered, so a retry
+//! never lets "delivered" overtake "100 m away". The verdict requires that, and that every message that the couriers'
+//! positions call for was accepted by the provider or is in the dead-letter topic.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_client::{Client, Error, Job, Offset, PartitionIndex, TopicPartition};
+use floe_client::{Client, Error, Job, Message, Offset, PartitionIndex, TopicPartition};
 use floe_env::Env;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -39,6 +40,8 @@ pub struct QueueFigures {
     pub dead_letters: usize,
     /// How often the provider has accepted a message again, because a failure had interrupted its acknowledgement.
     pub duplicates: u64,
+    /// The messages that the provider first accepted after a later one of the same order.
+    pub out_of_order: u64,
 }
 
 /// The final account of the notifications.
@@ -59,6 +62,22 @@ struct Ledger {
     given_up: BTreeSet<Bytes>,
     retries: u64,
     duplicates: u64,
+    /// The offset of the newest message that was sent, by key.
+    newest: BTreeMap<Bytes, Offset>,
+    out_of_order: u64,
+}
+
+impl Ledger {
+    fn note_sent(&mut self, key: Bytes, offset: Offset, text: Bytes) {
+        if !self.sent.insert(text) {
+            self.duplicates += 1;
+            return;
+        }
+
+        let newest = self.newest.entry(key).or_insert(offset);
+        self.out_of_order += u64::from(offset < *newest);
+        *newest = offset.max(*newest);
+    }
 }
 
 pub(crate) struct Senders {
@@ -82,6 +101,7 @@ impl Senders {
             .alter_queue(QUEUE)
             .create()
             .topic(OUTBOX)
+            .config("share.key.ordering.enable", "true")
             .config("share.retry.backoff.ms", "200");
         let queue = queue
             .config("share.delivery.count.limit", DELIVERIES_MAX.to_string())
@@ -119,6 +139,7 @@ impl Senders {
             retries: ledger.retries,
             dead_letters: ledger.given_up.len(),
             duplicates: ledger.duplicates,
+            out_of_order: ledger.out_of_order,
         }
     }
 
@@ -224,7 +245,24 @@ async fn send(job: Job, fails: bool, ledger: watch::Sender<Ledger>) {
         });
         drop(job.retry().await);
     } else {
-        ledger.send_modify(|it| it.duplicates += u64::from(!it.sent.insert(message)));
+        let Message { key, offset, .. } = job.message();
+        let key = Bytes::copy_from_slice(key.as_deref().unwrap_or_default());
+        ledger.send_modify(|it| it.note_sent(key, *offset, message));
         drop(job.ack().await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_first_message_after_a_later_one_of_its_order_is_out_of_order() {
+        let mut ledger = Ledger::default();
+        for (key, offset) in [("a", 1), ("b", 0), ("a", 3), ("a", 1), ("a", 2)] {
+            ledger.note_sent(key.into(), Offset(offset), offset.to_string().into());
+        }
+
+        assert_eq!((ledger.duplicates, ledger.out_of_order), (1, 1));
     }
 }

@@ -448,6 +448,7 @@ impl Story {
         let messages: Vec<_> = truth
             .iter_mut()
             .flat_map(|(_, effects)| effects.take_messages())
+            .map(|message| message.text)
             .collect();
         let report = Report {
             verdict: Verdict::Fail,

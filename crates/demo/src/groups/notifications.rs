@@ -12,7 +12,14 @@ const NEAR_M: f64 = 100.0;
 pub(crate) struct Notifications {
     sent: BTreeMap<(u64, Message), u64>,
     /// The messages that have not been handed to the queue yet.
-    pub(super) outbox: Vec<String>,
+    pub(super) outbox: Vec<Notification>,
+}
+
+/// A message to the customer of an order.
+#[derive(Debug)]
+pub(crate) struct Notification {
+    pub(crate) order: u64,
+    pub(crate) text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,10 +42,11 @@ impl Notifications {
 
     fn send(&mut self, order: u64, message: Message) {
         *self.sent.entry((order, message)).or_default() += 1;
-        self.outbox.push(match message {
+        let text = match message {
             Message::Near => format!("order {order} is 100 m away"),
             Message::Delivered => format!("order {order} is delivered"),
-        });
+        };
+        self.outbox.push(Notification { order, text });
     }
 
     /// Messages sent.
