@@ -81,6 +81,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "foreign-ack-accepted" "lock-never-ends" "locks-outlive-epoch" "waiter-not-woken"
         "finished-before-dead-letter" "stale-leader-drops" "backoff-lost-at-failover"
         "share-reads-unstable" "compacted-stays-open" "delay-ends-early" "redrive-forgotten"
+        "retry-frees-key" "keys-lost-at-failover"
         "stale-get" "index-behind" "uncommitted-indexed" "cursor-ahead" "deletion-skipped"
         "stable-offset-ignores-open" "abort-index-forgotten" "participant-missed" "late-marker-counts"
         "verification-skipped" "verified-after-marker" "staged-offsets-visible" "staged-offsets-lost"

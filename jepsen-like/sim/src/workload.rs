@@ -44,7 +44,7 @@ pub use names::contend;
 pub use operator::resume_service;
 pub use probe::probe;
 pub use processing::process_concurrently;
-pub use queue::use_queues;
+pub use queue::{use_ordered_queue, use_queues};
 pub use schemas::{DirectParsers, use_registry};
 pub use setup::make_topics;
 pub use storm::storm;

@@ -15,7 +15,7 @@ use crate::workload::transactions::{read_from_followers, read_transactions, revi
 use crate::workload::{
     GROUP, KAFKA_GROUP, Workload, churn, client_host, compare_replicas, connect, contend, hoard,
     look_up, make_topics, mirror, probe, process_concurrently, run_zombies, storm, trim,
-    use_queues, use_registry, use_table, witness, write_backlog,
+    use_ordered_queue, use_queues, use_registry, use_table, witness, write_backlog,
 };
 
 /// The nodes, on hosts that outlive them.
@@ -86,12 +86,14 @@ pub(super) fn start_other_clients(
         let (committed_reader, rack_reader, hoarder, queue_user) = (env(), env(), env(), env());
         let (importer, registrar) = (env(), env());
         let processor = env();
+        let ordered_user = env();
         tokio::join!(
             direct(&workload, &director, &servers),
             workload.restarting(|| probe(&workload, &prober)),
             workload.after_recovery(trim(&workload, &trimmer)),
             use_table(&workload, &table_user),
             workload.after_recovery(Box::pin(use_queues(&workload, &queue_user))),
+            workload.after_recovery(Box::pin(use_ordered_queue(&workload, &ordered_user))),
             workload.after_recovery(Box::pin(mirror(&workload, &importer))),
             workload.after_recovery(Box::pin(process_concurrently(&workload, &processor))),
             Box::pin(use_registry(&workload, &registrar)),

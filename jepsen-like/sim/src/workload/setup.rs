@@ -24,6 +24,7 @@ pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     if workload.signals.recovery() == Recovery::Over {
         queue::create(&client, replication, &env.rng).await;
         if !workload.has_small_budgets {
+            queue::create_ordered(&client, replication).await;
             processing::create(&client, replication).await;
         }
     }

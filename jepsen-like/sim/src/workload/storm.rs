@@ -25,7 +25,8 @@ pub async fn storm(workload: &Workload, env: &Env) {
         let node = u32::try_from(1 + env.rng.below(3)).unwrap_or(1);
         tokio::join!(
             move_leaders(&client, TOPIC, NodeId(node)),
-            move_leaders(&client, queue::TOPIC, NodeId(node))
+            move_leaders(&client, queue::TOPIC, NodeId(node)),
+            move_leaders(&client, queue::ORDERED_TOPIC, NodeId(node))
         );
         tokio::time::sleep(PAUSE).await;
     }

@@ -10,9 +10,10 @@ use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     AcknowledgementBatch, ShareAcknowledgeRequest, ShareFetchRequest, SharePartition, ShareTopic,
 };
+use futures::future::join_all;
 
 use super::model::Decision;
-use super::{LOCK, PARTITIONS, QueueRun, TOPIC, shortest_backoff};
+use super::{LOCK, PARTITIONS, QueueRun, shortest_backoff};
 use crate::book::now;
 use crate::signals::{Phase, Progress};
 use crate::workload::RETRY;
@@ -85,7 +86,7 @@ impl<'a> Session<'a> {
             ..ShareFetchRequest::default()
         };
         let (began, mut locked) = (now(), None);
-        if let Some(node) = self.wire.leader(TOPIC, self.key.1).await
+        if let Some(node) = self.wire.leader(run.topic, self.key.1).await
             && let Ok(response) = self
                 .wire
                 .call(node, VERSION, &request, wait + TIMEOUT)
@@ -138,7 +139,9 @@ impl<'a> Session<'a> {
             sent.push((
                 item,
                 (decision, count),
-                run.model.borrow_mut().decided(item, decision, received_at),
+                run.model
+                    .borrow_mut()
+                    .decided(item, decision, received_at, sent_at),
             ));
         }
         let request = ShareAcknowledgeRequest {
@@ -148,7 +151,7 @@ impl<'a> Session<'a> {
             topics: self.topics(batches),
             ..ShareAcknowledgeRequest::default()
         };
-        if let Some(node) = self.wire.leader(TOPIC, self.key.1).await
+        if let Some(node) = self.wire.leader(run.topic, self.key.1).await
             && let Ok(response) = self.wire.call(node, VERSION, &request, TIMEOUT).await
             && response
                 .responses
@@ -194,7 +197,17 @@ impl QueueRun<'_> {
         }
     }
 
-    pub(super) async fn consume_as_kafka(&self, env: &Env, group: &'static str, partition: u32) {
+    /// Runs all consumers of a queue, until the future is dropped.
+    pub(super) async fn consume(&self, client: &Client, env: &Env, group: &'static str) {
+        let kafka = (0..=PARTITIONS).map(|nth| self.consume_as_kafka(env, group, nth % PARTITIONS));
+        tokio::join!(
+            join_all(kafka),
+            self.consume_natively(client, &env.rng, group),
+            self.hang(env, group)
+        );
+    }
+
+    async fn consume_as_kafka(&self, env: &Env, group: &'static str, partition: u32) {
         let mut session = Session::new(self, env, group, partition);
         loop {
             let locked = session.fetch(self, LOCK / 2).await.unwrap_or_default();
@@ -211,7 +224,7 @@ impl QueueRun<'_> {
     }
 
     /// Takes records, and then keeps its connection without ever acknowledging them.
-    pub(super) async fn hang(&self, env: &Env, group: &'static str) {
+    async fn hang(&self, env: &Env, group: &'static str) {
         self.workload.signals.until(Phase::Converge).await;
         let mut session = Session::new(self, env, group, PARTITIONS - 1);
         while session
@@ -222,12 +235,12 @@ impl QueueRun<'_> {
         std::future::pending().await
     }
 
-    pub(super) async fn consume_natively(&self, client: &Client, rng: &Rng, group: &'static str) {
+    async fn consume_natively(&self, client: &Client, rng: &Rng, group: &'static str) {
         loop {
             tokio::time::sleep(RETRY).await;
             let Ok(mut jobs) = client
                 .queue(group)
-                .topics([TOPIC])
+                .topics([self.topic])
                 .in_flight(1)
                 .build()
                 .await
@@ -246,7 +259,9 @@ impl QueueRun<'_> {
                     break;
                 }
                 let (decision, sent_at) = (self.decide(rng, LONG_DELAY), now());
-                self.model.borrow_mut().decided(item, decision, sent_at);
+                self.model
+                    .borrow_mut()
+                    .decided(item, decision, sent_at, sent_at);
                 let outcome = match decision {
                     Decision::Accept => job.ack().await,
                     Decision::Reject => job.reject("bad").await,

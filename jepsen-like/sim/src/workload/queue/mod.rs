@@ -1,11 +1,12 @@
 //! Two queues read a topic that is trimmed or compacted, and that also gets transactions. One queue is created during the
 //! faults, has a delay and jitter, and may be reset. Like the table, the topic is not part of the history.
-//! The rules are in [`model`].
+//! A third queue is [`ordered`], and has a topic of its own. The rules are in [`model`].
 //!
 //! Invariant: a run is valid only if both queues have run empty, and a waiting fetch was woken by a new record.
 
 mod consumers;
 mod model;
+mod ordered;
 mod redrive;
 mod reset;
 
@@ -20,6 +21,9 @@ use futures::future::join_all;
 
 use self::consumers::Session;
 use self::model::{DELIVERIES_MAX, Item, Model};
+use self::ordered::ORDERED_GROUP;
+pub(super) use self::ordered::create_ordered;
+pub use self::ordered::{ORDERED_TOPIC, use_ordered_queue};
 use super::{RETRY, Workload, connect};
 use crate::book::now;
 use crate::signals::Phase;
@@ -45,7 +49,9 @@ const FINISH_LIMIT: Duration = Duration::from_secs(60);
 
 struct QueueRun<'a> {
     workload: &'a Workload,
+    topic: &'static str,
     topic_id: TopicId,
+    groups: &'static [&'static str],
     is_compacted: bool,
     model: RefCell<Model>,
     is_resetting: Cell<bool>,
@@ -69,32 +75,38 @@ pub(super) async fn create(client: &Client, replication: u32, rng: &Rng) -> (Top
         client.admin().timeout(TIMEOUT),
         crate::plan::pick(rng, &["delete", "compact"]),
     );
-    let topic = |name, partitions| {
+    create_dead_letters(client, replication).await;
+    let jobs = || {
         admin
-            .create_topic(name)
-            .partitions(partitions)
+            .create_topic(TOPIC)
+            .partitions(PARTITIONS)
             .replication(replication)
             .if_not_exists()
-    };
-    retrying(|| {
-        topic(DEAD_LETTERS, 1)
-            .config("errors.deadletterqueue.group.enable", "true")
-            .send()
-    })
-    .await;
-    let jobs = || {
-        topic(TOPIC, PARTITIONS)
             .config("cleanup.policy", policy)
             .config("segment.ms", "1000")
     };
     let jobs = retrying(|| jobs().config("min.cleanable.dirty.ratio", "0.1").send()).await;
-    create_queue(client, GROUPS[0]).await;
+    create_queue(client, GROUPS[0], TOPIC).await;
     (
         jobs.topic_id,
         jobs.configs
             .get("cleanup.policy")
             .is_some_and(|it| it == "compact"),
     )
+}
+
+async fn create_dead_letters(client: &Client, replication: u32) {
+    let admin = client.admin().timeout(TIMEOUT);
+    retrying(|| {
+        admin
+            .create_topic(DEAD_LETTERS)
+            .partitions(1)
+            .replication(replication)
+            .if_not_exists()
+            .config("errors.deadletterqueue.group.enable", "true")
+            .send()
+    })
+    .await;
 }
 
 fn shortest_backoff(group: &str) -> Duration {
@@ -104,7 +116,7 @@ fn shortest_backoff(group: &str) -> Duration {
     BACKOFF
 }
 
-async fn create_queue(client: &Client, group: &str) {
+async fn create_queue(client: &Client, group: &str, topic: &str) {
     let mut settings = vec![
         (
             "share.record.lock.duration.ms",
@@ -127,6 +139,9 @@ async fn create_queue(client: &Client, group: &str) {
             LATE_JITTER_PERCENT.to_string(),
         ));
     }
+    if group == ORDERED_GROUP {
+        settings.push(("share.key.ordering.enable", "true".to_owned()));
+    }
 
     let request = || {
         client
@@ -134,7 +149,7 @@ async fn create_queue(client: &Client, group: &str) {
             .timeout(TIMEOUT)
             .alter_queue(group)
             .create()
-            .topic(TOPIC)
+            .topic(topic)
     };
     retrying(|| {
         settings
@@ -152,24 +167,19 @@ pub async fn use_queues(workload: &Workload, env: &Env) {
     let (topic_id, is_compacted) = create(client, workload.replication(), &env.rng).await;
     let run = &QueueRun {
         workload,
+        topic: TOPIC,
         topic_id,
+        groups: &GROUPS,
         is_compacted,
         model: RefCell::default(),
         is_resetting: Cell::default(),
     };
-    let consumers = async |group| {
-        let kafka = (0..=PARTITIONS).map(|nth| run.consume_as_kafka(env, group, nth % PARTITIONS));
-        tokio::join!(
-            join_all(kafka),
-            run.consume_natively(client, &env.rng, group),
-            run.hang(env, group)
-        );
-    };
+    let consumers = |group| run.consume(client, env, group);
     let consume = async |group| {
         let pause = || env.rng.jitter(Duration::ZERO, TIMEOUT);
         if group != FIRST_GROUP {
             tokio::time::sleep(pause()).await;
-            create_queue(client, group).await;
+            create_queue(client, group, TOPIC).await;
             if env.rng.chance(0.5) {
                 drop(tokio::time::timeout(pause(), Box::pin(consumers(group))).await);
                 run.reset(env, group).await;
@@ -193,7 +203,10 @@ pub async fn use_queues(workload: &Workload, env: &Env) {
         _ = join_all(GROUPS.map(consume)) => false,
     };
     match is_drained {
-        true => Box::pin(run.account(client, env)).await,
+        true => {
+            Box::pin(run.account(client)).await;
+            Box::pin(run.check_timing(client, env)).await;
+        }
         false => workload
             .book
             .trouble("never-finished: the queues did not run empty after everything was healed"),
@@ -223,10 +236,10 @@ impl QueueRun<'_> {
         self.report();
     }
 
-    async fn producer(client: &Client) -> Producer {
+    async fn producer(&self, client: &Client) -> Producer {
         retrying(|| {
             client
-                .producer(TOPIC)
+                .producer(self.topic)
                 .delivery_timeout(TIMEOUT)
                 .linger(Duration::ZERO)
                 .build()
@@ -235,7 +248,7 @@ impl QueueRun<'_> {
     }
 
     async fn write(&self, client: &Client, rng: &Rng) {
-        let mut producer = Self::producer(client).await;
+        let mut producer = self.producer(client).await;
         while !self.workload.is_over() {
             let is_replaced = self.is_compacted && rng.chance(0.5);
             let key = || if is_replaced { 0 } else { rng.below(u64::MAX) }.to_string();
@@ -254,7 +267,7 @@ impl QueueRun<'_> {
                     .map(|it| (partition, it.offset.0)),
             );
             match acks.first() {
-                None => producer = Self::producer(client).await,
+                None => producer = self.producer(client).await,
                 Some(ack) if !self.is_compacted && ack.offset.0 > KEPT && rng.chance(0.2) => {
                     self.model
                         .borrow_mut()
@@ -309,7 +322,7 @@ impl QueueRun<'_> {
         while self.is_resetting.get() {
             tokio::time::sleep(RETRY).await;
         }
-        for group in GROUPS {
+        for &group in self.groups {
             let is_empty = |it: &floe_client::QueueTopic| {
                 it.partitions
                     .iter()
@@ -326,7 +339,7 @@ impl QueueRun<'_> {
         }
     }
 
-    async fn account(&self, client: &Client, env: &Env) {
+    async fn account(&self, client: &Client) {
         let (admin, reader) = (client.admin(), client.pieces());
         let topic = retrying(|| admin.describe_topic(DEAD_LETTERS)).await.name;
         let ends = retrying(|| admin.offsets(DEAD_LETTERS, floe_client::Start::End)).await;
@@ -339,15 +352,22 @@ impl QueueRun<'_> {
         );
         while ends.values().any(|end| Some(next) < *end) {
             let piece = retrying(|| reader.read(&target, next, 1 << 20, TIMEOUT)).await;
-            for (item, count) in piece.messages.iter().filter_map(origin_of) {
+            for (item, count) in piece
+                .messages
+                .iter()
+                .filter_map(|it| origin_of(it, self.groups))
+            {
                 self.model.borrow_mut().dead_letter(item, count);
                 self.workload.signals.count_effect("dead-letters", 1);
             }
             next = piece.next_offset;
         }
-        GROUPS
-            .iter()
-            .for_each(|group| self.model.borrow_mut().check_finished(group));
+        for group in self.groups {
+            self.model.borrow_mut().check_finished(group);
+        }
+    }
+
+    async fn check_timing(&self, client: &Client, env: &Env) {
         if !self.workload.has_skew {
             self.model
                 .borrow_mut()
@@ -367,7 +387,7 @@ impl QueueRun<'_> {
 
     async fn is_woken(&self, client: &Client, env: &Env) -> bool {
         let (producer, mut session) = (
-            Self::producer(client).await,
+            self.producer(client).await,
             Session::new(self, env, GROUPS[0], 0),
         );
         // A lock or a backoff that an earlier attempt has left would wake the fetch too.
@@ -397,7 +417,7 @@ impl QueueRun<'_> {
     }
 }
 
-fn origin_of(letter: &Message) -> Option<(Item, u16)> {
+fn origin_of(letter: &Message, groups: &[&'static str]) -> Option<(Item, u16)> {
     let header = |name: &str| {
         let header = letter
             .headers
@@ -405,7 +425,10 @@ fn origin_of(letter: &Message) -> Option<(Item, u16)> {
             .find(|it| it.key == format!("__dlq.errors.{name}"))?;
         std::str::from_utf8(header.value.as_deref()?).ok()
     };
-    let group = GROUPS.into_iter().find(|it| header("group") == Some(it))?;
+    let group = groups
+        .iter()
+        .copied()
+        .find(|it| header("group") == Some(it))?;
     let place = (
         header("partition")?.parse().ok()?,
         header("offset")?.parse().ok()?,

@@ -11,8 +11,10 @@
 //! | `never-finished` | a committed record was neither accepted, dead-lettered nor removed, or a redrive had no effect |
 //! | `redriven-twice` | a leader does not recognize the repetition of a confirmed redrive |
 //! | `false-dead-letter` | the record was neither rejected nor at its limit |
+//! | `out-of-order` | an ordered queue delivers a record before an earlier one with its key is accepted, rejected or at its limit |
+//! | `delivered-after-successor` | a fetch that began after the delivery of a later record with the same key returns the record |
 //!
-//! A redrive excuses the first four for its record, and a reset with an unknown outcome for its partition. After a confirmed
+//! A redrive excuses the first four and the last for its record, and a reset with an unknown outcome for its partition. After a confirmed
 //! reset, the partition's records must be finished again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +47,10 @@ struct Row {
     must_be_exhausted: bool,
     was_accepted: bool,
     was_rejected: bool,
+    /// When a consumer first sent an accept or a reject.
+    first_decided_at: Option<Duration>,
+    /// A dead letter shows that it has reached the delivery limit.
+    is_exhausted: bool,
     has_dead_letter: bool,
     finished_at: Option<Duration>,
     /// When a release was confirmed, its delivery, and the earliest end of its backoff.
@@ -61,6 +67,8 @@ pub struct Model {
     pub committed: BTreeSet<Place>,
     /// When the producer began to send each record.
     pub sent_at: BTreeMap<Place, Duration>,
+    /// The keys of the acknowledged records of an ordered queue.
+    pub keys: BTreeMap<Place, u64>,
     hidden: BTreeSet<Place>,
     /// The groups and partitions in which a reset may take effect at any time.
     doubtful: BTreeSet<(&'static str, u32)>,
@@ -120,9 +128,18 @@ impl Model {
     }
 
     /// Notes a decision before it is sent. Returns whether another consumer has fetched the record since `received_at`.
-    pub fn decided(&mut self, item: Item, decision: Decision, received_at: Duration) -> bool {
+    pub fn decided(
+        &mut self,
+        item: Item,
+        decision: Decision,
+        received_at: Duration,
+        now: Duration,
+    ) -> bool {
         let row = self.rows.entry(item).or_default();
         let was_taken = row.fetched_at > received_at;
+        if matches!(decision, Decision::Accept | Decision::Reject) {
+            row.first_decided_at.get_or_insert(now);
+        }
 
         if !was_taken || row.is_redriven {
             row.was_accepted |= decision == Decision::Accept;
@@ -191,6 +208,7 @@ impl Model {
     pub fn dead_letter(&mut self, item: Item, count: u16) {
         let row = self.rows.entry(item).or_default();
         row.has_dead_letter = true;
+        row.is_exhausted |= count >= DELIVERIES_MAX;
         row.must_be_exhausted &= count < DELIVERIES_MAX;
         if !row.was_rejected && count < DELIVERIES_MAX {
             self.violate("false-dead-letter", item);
@@ -207,6 +225,37 @@ impl Model {
         if let Some((&place, _)) = early {
             self.violate("early-delivery", (group, place));
         }
+    }
+
+    /// Compares each delivered record with the previous one of its key, after the dead letters have been read. Returns
+    /// the number of such pairs.
+    pub fn check_order(&mut self, group: &'static str) -> u64 {
+        let unseen = Row::default();
+        let row_of = |place: Place| self.rows.get(&(group, place)).unwrap_or(&unseen);
+        let mut previous = BTreeMap::new();
+        let mut pairs = 0;
+        let mut violation = None;
+
+        for (&place, &key) in &self.keys {
+            let earlier_place = previous.insert((place.0, key), place);
+            let Some((earlier_place, at)) = earlier_place.zip(row_of(place).first_delivered_at)
+            else {
+                continue;
+            };
+
+            let earlier = row_of(earlier_place);
+            pairs += 1;
+            if !earlier.is_exhausted && earlier.first_decided_at.is_none_or(|it| at < it) {
+                violation.get_or_insert(("out-of-order", place));
+            } else if !earlier.is_redriven && at < earlier.fetched_at {
+                violation.get_or_insert(("delivered-after-successor", earlier_place));
+            }
+        }
+
+        if let Some((rule, place)) = violation {
+            self.violate(rule, (group, place));
+        }
+        pairs
     }
 
     /// Checks a group whose lag is zero, after its dead letters have been read.
@@ -253,6 +302,25 @@ mod tests {
     }
 
     #[test]
+    fn a_successor_must_follow_the_last_delivery_and_the_outcome_of_its_predecessor() {
+        const SUCCESSOR: Item = ("g", (0, 9));
+        let at = Duration::from_secs;
+        let order = |fetched_at, decided_at| {
+            rules(|it| {
+                it.keys = [(ITEM.1, 1), ((0, 8), 2), (SUCCESSOR.1, 1)].into();
+                it.delivered(SUCCESSOR, 1, None, at(3));
+                it.delivered(ITEM, 1, Some(at(fetched_at)), at(fetched_at));
+                it.decided(ITEM, Decision::Accept, at(1), at(decided_at));
+                assert_eq!(it.check_order("g"), 1);
+            })
+        };
+
+        assert!(order(1, 2).is_empty());
+        assert_eq!(order(1, 4), ["out-of-order"]);
+        assert_eq!(order(4, 2), ["delivered-after-successor"]);
+    }
+
+    #[test]
     fn each_rule_has_a_history_that_violates_it() {
         let at = Duration::from_secs;
         let after = |decision, count, fetched_at| {
@@ -270,7 +338,7 @@ mod tests {
         );
         let taken = |it: &mut Model| {
             it.confirmed(ITEM, (Decision::Accept, 1), true, at(1), at(2));
-            it.decided(ITEM, Decision::Accept, at(3));
+            it.decided(ITEM, Decision::Accept, at(3), at(3));
             it.check_finished("g");
         };
         assert_eq!(rules(taken), ["two-holders"]);
@@ -284,7 +352,7 @@ mod tests {
         assert_eq!(rules(|it| it.dead_letter(ITEM, 1)), ["false-dead-letter"]);
         assert_eq!(rules(|it| it.check_finished("g")), ["never-finished"]);
         let reset = |it: &mut Model| {
-            it.decided(ITEM, Decision::Accept, at(1));
+            it.decided(ITEM, Decision::Accept, at(1), at(1));
             it.check_finished("g");
             it.reset("g", 0);
             it.check_finished("g");

@@ -5,7 +5,7 @@ use floe_env::Env;
 use floe_rpc::{PartitionKey, QueueRedrive, QueueRedriven, RedrivenLetter};
 
 use super::model::Item;
-use super::{LOCK, QueueRun, TIMEOUT, TOPIC};
+use super::{LOCK, QueueRun, TIMEOUT};
 use crate::workload::caller::Caller;
 
 impl QueueRun<'_> {
@@ -44,7 +44,7 @@ impl QueueRun<'_> {
         let offsets = [Offset(offset)];
         let reopened = admin.reopen_records(
             group,
-            (TOPIC, self.topic_id),
+            (self.topic, self.topic_id),
             PartitionIndex(partition),
             &offsets,
         );
