@@ -164,6 +164,8 @@ QUEUE_WORKLOADS = (
     Workload("queue-single", queues.single),
     Workload("queue-latency", queues.latency),
     Workload("queue-slow", queues.slow),
+    Workload("queue-ordered-drain", queues.ordered_drain),
+    Workload("queue-ordered-slow", queues.ordered_slow),
     Workload("queue-failover", queues.failover, ends_nodes=True),
 )
 # Kafka is overloaded at this rate on a small machine, so the ratio would mislead. It runs only with --only.

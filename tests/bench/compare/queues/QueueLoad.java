@@ -4,7 +4,8 @@
 //
 // The topic must be empty and have 12 partitions. Each record has 1 KiB, and begins with its number and the time at
 // which it was sent. Nothing is measured before all consumers have their partitions. Every workload ends by waiting
-// for all records, and reports those that are missing or were accepted twice.
+// for all records, and reports those that are missing or were accepted twice. In the keyed, ordered and
+// group-slow workloads, each record has a random one of 10,000 keys.
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -18,6 +19,7 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Random;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
@@ -46,6 +48,7 @@ public final class QueueLoad {
   private static final int RECORD_BYTES = 1024;
   /** So many records fill a batch of the producer's default size. */
   private static final int BATCH = 15;
+  private static final int KEYS = 10_000;
   private static final long MS = 1_000_000;
   private static final long SECOND = 1000 * MS;
   /** A wait fails after this time without progress. It outlasts a lock. */
@@ -64,6 +67,9 @@ public final class QueueLoad {
   private final Ledger ledger = new Ledger();
   private final List<Thread> consumers = new ArrayList<>();
   private final Map<String, Number> figures = new LinkedHashMap<>();
+  private final Map<String, String> groupSettings = new HashMap<>(GROUP_SETTINGS);
+  /** It chooses the keys, and is null if the records have none. */
+  private Random keys;
   private int written;
   private volatile boolean isPaused;
   private volatile boolean isStopping;
@@ -73,11 +79,20 @@ public final class QueueLoad {
   private static final class Ledger {
     private final BitSet delivered = new BitSet();
     private final BitSet accepted = new BitSet();
+    /** The highest number that was delivered for each key. */
+    private final int[] newest = new int[KEYS];
+    volatile int overtaken;
     volatile int distinct;
     volatile int acceptedTwice;
 
     synchronized void deliver(ConsumerRecord<byte[], byte[]> record) {
       distinct += add(delivered, record) ? 1 : 0;
+      if (record.key() != null) {
+        int key = ByteBuffer.wrap(record.key()).getInt();
+        int number = ByteBuffer.wrap(record.value()).getInt();
+        overtaken += number < newest[key] ? 1 : 0;
+        newest[key] = Math.max(newest[key], number);
+      }
     }
 
     synchronized void accept(ConsumerRecord<byte[], byte[]> record) {
@@ -118,12 +133,19 @@ public final class QueueLoad {
   }
 
   private void run(String workload) throws Exception {
+    if (workload.matches("keyed-.*|ordered-.*|group-slow")) {
+      keys = new Random(1);
+    }
+    if (workload.startsWith("ordered-")) {
+      groupSettings.put("share.key.ordering.enable", "true");
+    }
     switch (workload) {
-      case "drain" -> drain();
+      case "drain", "keyed-drain", "ordered-drain" -> drain();
       case "single" -> single();
       case "latency" -> latency(true);
       case "group-latency" -> latency(false);
-      case "slow" -> slow();
+      case "slow", "ordered-slow" -> slow(true);
+      case "group-slow" -> slow(false);
       case "failover" -> failover();
       default -> throw new IllegalArgumentException("unknown workload " + workload);
     }
@@ -134,7 +156,7 @@ public final class QueueLoad {
       consumer.join();
     }
     throwFailure();
-    figures.putAll(Map.of("written", written, "missing", written - ledger.distinct, "doubled", ledger.acceptedTwice));
+    figures.putAll(Map.of("written", written, "missing", written - ledger.distinct, "doubled", ledger.acceptedTwice, "overtaken", ledger.overtaken));
     System.out.println(figures.entrySet().stream().map(one -> '"' + one.getKey() + "\": " + one.getValue()).collect(Collectors.joining(", ", "{", "}")));
   }
 
@@ -201,14 +223,15 @@ public final class QueueLoad {
 
   /**
    * 3,000 records arrive per second, and one in 1,000 takes twice SECONDS. It occupies its consumer, which first accepts
-   * the other records of the poll. At 20 s, that takes 60 of the 96 consumers.
+   * the other records of the poll. At 20 s, that takes 60 of the 96 consumers. A consumer group has one member for each
+   * partition, because more would be idle.
    */
-  private void slow() throws Exception {
+  private void slow(boolean isShared) throws Exception {
     int rate = 3000;
     long slowNs = 2 * seconds * SECOND;
     AtomicLong others = new AtomicLong();
     AtomicLong slowUntilNs = new AtomicLong(System.nanoTime());
-    share(96, Map.of("share.acquire.mode", "record_limit", "max.poll.records", 2 * BATCH, "share.acknowledgement.mode", "explicit"), (consumer, records) -> {
+    Handler handler = (consumer, records) -> {
       long beganNs = System.nanoTime();
       List<ConsumerRecord<byte[], byte[]>> slow = new ArrayList<>();
       for (ConsumerRecord<byte[], byte[]> record : records) {
@@ -216,8 +239,8 @@ public final class QueueLoad {
         if (record.offset() % 1000 == record.partition() * 1000 / PARTITIONS) {
           slow.add(record);
         } else {
-          consumer.acknowledge(record);
           ledger.accept(record);
+          acknowledge(consumer, record);
           others.incrementAndGet();
         }
       }
@@ -225,10 +248,15 @@ public final class QueueLoad {
       while (!slow.isEmpty() && System.nanoTime() < Math.min(beganNs + slowNs, slowUntilNs.get())) {
         LockSupport.parkNanos(50 * MS);
       }
-      slow.forEach(consumer::acknowledge);
       slow.forEach(ledger::accept);
+      slow.forEach(record -> acknowledge(consumer, record));
       commit(consumer);
-    });
+    };
+    if (isShared) {
+      share(96, Map.of("share.acquire.mode", "record_limit", "max.poll.records", 2 * BATCH, "share.acknowledgement.mode", "explicit"), handler);
+    } else {
+      consumerGroup(PARTITIONS, handler);
+    }
     IntToDoubleFunction measure = forSeconds -> {
       long before = others.get();
       long beganNs = System.nanoTime();
@@ -298,14 +326,24 @@ public final class QueueLoad {
     return confirmed;
   }
 
+  /** Here and in `commit`, null stands for a member of a consumer group, which commits by itself. */
+  private static void acknowledge(KafkaShareConsumer<byte[], byte[]> consumer, ConsumerRecord<byte[], byte[]> record) {
+    if (consumer != null) {
+      consumer.acknowledge(record);
+    }
+  }
+
   private static void commit(KafkaShareConsumer<byte[], byte[]> consumer) {
+    if (consumer == null) {
+      return;
+    }
     consumer.commitSync().values().forEach(outcome -> outcome.ifPresent(error -> {
       throw error;
     }));
   }
 
   private void share(int count, Map<String, Object> more, Handler handler) throws Exception {
-    Collection<AlterConfigOp> changes = GROUP_SETTINGS.entrySet().stream()
+    Collection<AlterConfigOp> changes = groupSettings.entrySet().stream()
         .map(one -> new AlterConfigOp(new ConfigEntry(one.getKey(), one.getValue()), AlterConfigOp.OpType.SET)).toList();
     admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, topic), changes)).all().get();
     Map<String, Object> settings = new HashMap<>(more);
@@ -422,10 +460,13 @@ public final class QueueLoad {
     throwFailure();
   }
 
-  /** Sends one record. The partition changes after each `batch` records. */
+  /** Sends one record. Without keys, the partition changes after each `batch` records. */
   private void send(int batch) {
     byte[] value = ByteBuffer.allocate(RECORD_BYTES).putInt(written).putLong(System.nanoTime()).array();
-    producer.send(new ProducerRecord<>(topic, written++ / batch % PARTITIONS, null, value), (metadata, error) -> {
+    byte[] key = keys == null ? null : ByteBuffer.allocate(Integer.BYTES).putInt(keys.nextInt(KEYS)).array();
+    Integer partition = keys == null ? Integer.valueOf(written / batch % PARTITIONS) : null;
+    written++;
+    producer.send(new ProducerRecord<>(topic, partition, key, value), (metadata, error) -> {
       if (error != null) {
         failure = error;
       }

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from ..machine import settle
-from ..tools import parse_figures
+from ..tools import ToolFailed, parse_figures
 from ..turn import Turn
 
 SOURCE = Path(__file__).with_name("QueueLoad.java")
@@ -19,6 +19,8 @@ def _run(turn: Turn, workload: str) -> dict[str, float]:
     figures = parse_figures(turn.tools.program(SOURCE, topic, workload, turn.queue_seconds, *turn.nodes()))
     turn.sent[topic] += int(figures["written"])
     turn.findings.records_missing_or_double[turn.cluster.name] += int(figures["missing"] + figures["doubled"])
+    if workload.startswith("ordered-") and figures["overtaken"]:
+        raise ToolFailed(f"{figures['overtaken']:.0f} records of an ordered queue came after a later one with their key")
     return figures
 
 
@@ -49,6 +51,30 @@ def slow(turn: Turn) -> None:
     turn.record(f"{ROW}96 consumers at 3,000 records/s, none slow", "records/s", figures["undisturbed_per_s"])
     turn.record(name, "records/s", figures["records_per_s"])
     turn.record(name, "% of their rate", 100 * figures["records_per_s"] / max(figures["undisturbed_per_s"], 1))
+
+
+def _has_ordered_queues(turn: Turn) -> bool:
+    """Kafka lacks the setting, and a baseline may."""
+    return turn.cluster.name == "floe"
+
+
+def ordered_drain(turn: Turn) -> None:
+    _rate(turn, "keyed-drain", "4 consumers drain 10,000 keys, unordered")
+    if _has_ordered_queues(turn):
+        _rate(turn, "ordered-drain", "4 consumers drain 10,000 keys, ordered")
+
+
+def ordered_slow(turn: Turn) -> None:
+    """Both keep the order of each key, and are offered 3,000 records/s."""
+    workloads = {"group-slow": "consumer group"}
+    if _has_ordered_queues(turn):
+        workloads["ordered-slow"] = "ordered queue"
+
+    for workload, readers in workloads.items():
+        figures = _run(turn, workload)
+        turn.record(f"{ROW}10,000 keys, none slow, {readers}", "records/s", figures["undisturbed_per_s"])
+        name = f"{ROW}10,000 keys, one record in 1,000 takes {2 * turn.queue_seconds} s, {readers}"
+        turn.record(name, "records/s", figures["records_per_s"])
 
 
 def failover(turn: Turn) -> None:
