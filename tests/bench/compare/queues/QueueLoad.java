@@ -4,7 +4,7 @@
 //
 // The topic must be empty and have 12 partitions. Each record has 1 KiB, and begins with its number and the time at
 // which it was sent. Nothing is measured before all consumers have their partitions. Every workload ends by waiting
-// for all records, and reports those that are missing or were accepted twice. In the keyed, ordered and
+// for all records, and reports those that are missing or were accepted twice. In the ordered and
 // group-slow workloads, each record has a random one of 10,000 keys.
 
 import java.nio.ByteBuffer;
@@ -49,6 +49,8 @@ public final class QueueLoad {
   /** So many records fill a batch of the producer's default size. */
   private static final int BATCH = 15;
   private static final int KEYS = 10_000;
+  private static final int WARM_TURNS = 2;
+  private static final int COUNTED_TURNS = 3;
   private static final long MS = 1_000_000;
   private static final long SECOND = 1000 * MS;
   /** A wait fails after this time without progress. It outlasts a lock. */
@@ -58,13 +60,13 @@ public final class QueueLoad {
       "share.auto.offset.reset", "earliest", "share.heartbeat.interval.ms", "1000", "share.record.lock.duration.ms", "60000");
 
   private final String bootstrap;
-  /** It also names the group. */
   private final String topic;
+  private String group;
   private final int seconds;
   private final List<ProcessHandle> nodes;
   private final Admin admin;
   private final KafkaProducer<byte[], byte[]> producer;
-  private final Ledger ledger = new Ledger();
+  private volatile Ledger ledger = new Ledger();
   private final List<Thread> consumers = new ArrayList<>();
   private final Map<String, Number> figures = new LinkedHashMap<>();
   private final Map<String, String> groupSettings = new HashMap<>(GROUP_SETTINGS);
@@ -115,6 +117,7 @@ public final class QueueLoad {
   private QueueLoad(String[] arguments) {
     bootstrap = arguments[0];
     topic = arguments[1];
+    group = topic;
     seconds = Integer.parseInt(arguments[3]);
     nodes = Arrays.stream(arguments).skip(4).map(pid -> ProcessHandle.of(Long.parseLong(pid)).orElseThrow()).toList();
     admin = Admin.create(Map.of("bootstrap.servers", bootstrap));
@@ -133,14 +136,15 @@ public final class QueueLoad {
   }
 
   private void run(String workload) throws Exception {
-    if (workload.matches("keyed-.*|ordered-.*|group-slow")) {
+    if (workload.matches("ordered-.*|group-slow")) {
       keys = new Random(1);
     }
     if (workload.startsWith("ordered-")) {
       groupSettings.put("share.key.ordering.enable", "true");
     }
     switch (workload) {
-      case "drain", "keyed-drain", "ordered-drain" -> drain();
+      case "drain" -> drain();
+      case "ordered-drain" -> drainInTurns();
       case "single" -> single();
       case "latency" -> latency(true);
       case "group-latency" -> latency(false);
@@ -150,14 +154,18 @@ public final class QueueLoad {
       default -> throw new IllegalArgumentException("unknown workload " + workload);
     }
     producer.flush();
+    finishGroup();
+    figures.putAll(Map.of("written", written, "missing", written - ledger.distinct, "doubled", ledger.acceptedTwice, "overtaken", ledger.overtaken));
+    System.out.println(figures.entrySet().stream().map(one -> '"' + one.getKey() + "\": " + one.getValue()).collect(Collectors.joining(", ", "{", "}")));
+  }
+
+  private void finishGroup() throws InterruptedException {
     awaitDelivery(written);
     isStopping = true;
     for (Thread consumer : consumers) {
       consumer.join();
     }
     throwFailure();
-    figures.putAll(Map.of("written", written, "missing", written - ledger.distinct, "doubled", ledger.acceptedTwice, "overtaken", ledger.overtaken));
-    System.out.println(figures.entrySet().stream().map(one -> '"' + one.getKey() + "\": " + one.getValue()).collect(Collectors.joining(", ", "{", "}")));
   }
 
   // --- workloads
@@ -166,6 +174,44 @@ public final class QueueLoad {
   private void drain() throws Exception {
     share(4, Map.of(), (consumer, records) -> records.forEach(ledger::accept));
     drainBacklogs(20_000 * seconds, 50_000 * seconds);
+  }
+
+  /**
+   * Unordered and ordered groups take turns at draining one backlog, so that both have a warm client and no writes beside
+   * them. The first turns warm up, and each figure is the median of the others.
+   */
+  private void drainInTurns() throws Exception {
+    writeBacklog(100_000 * seconds);
+    Map<String, List<Double>> samples = new LinkedHashMap<>();
+    for (int turn = 0; turn < 2 * (WARM_TURNS + COUNTED_TURNS); turn++) {
+      boolean isOrdered = turn % 2 == 1;
+      group = topic + "-" + turn;
+      groupSettings.put("share.key.ordering.enable", String.valueOf(isOrdered));
+      ledger = new Ledger();
+      isStopping = false;
+      isPaused = true;
+      share(4, Map.of(), (consumer, records) -> records.forEach(ledger::accept));
+
+      int before = ledger.distinct;
+      double cpuBefore = cpuSeconds();
+      long beganNs = System.nanoTime();
+      isPaused = false;
+      awaitDelivery(written - written / 10);
+      double rate = (ledger.distinct - before) * 1e9 / (System.nanoTime() - beganNs);
+      awaitDelivery(written);
+      double cpu = (cpuSeconds() - cpuBefore) * 1e9 / (written - before) / RECORD_BYTES;
+
+      finishGroup();
+      if (ledger.distinct < written || ledger.acceptedTwice > 0 || (isOrdered && ledger.overtaken > 0)) {
+        throw new IllegalStateException("the group " + group + " has missed, repeated or reordered records");
+      }
+      if (turn >= 2 * WARM_TURNS) {
+        String prefix = isOrdered ? "" : "unordered_";
+        samples.computeIfAbsent(prefix + "records_per_s", name -> new ArrayList<>()).add(rate);
+        samples.computeIfAbsent(prefix + "cpu_s_per_gb", name -> new ArrayList<>()).add(cpu);
+      }
+    }
+    samples.forEach((name, values) -> figures.put(name, values.stream().sorted().toList().get(COUNTED_TURNS / 2)));
   }
 
   /** Each consumer waits for the confirmation of its accept before it fetches the next record. */
@@ -345,9 +391,9 @@ public final class QueueLoad {
   private void share(int count, Map<String, Object> more, Handler handler) throws Exception {
     Collection<AlterConfigOp> changes = groupSettings.entrySet().stream()
         .map(one -> new AlterConfigOp(new ConfigEntry(one.getKey(), one.getValue()), AlterConfigOp.OpType.SET)).toList();
-    admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, topic), changes)).all().get();
+    admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), changes)).all().get();
     Map<String, Object> settings = new HashMap<>(more);
-    settings.putAll(Map.of("bootstrap.servers", bootstrap, "group.id", topic));
+    settings.putAll(Map.of("bootstrap.servers", bootstrap, "group.id", group));
     start(count, () -> {
       try (var consumer = new KafkaShareConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
         consumer.subscribe(List.of(topic));
@@ -363,10 +409,10 @@ public final class QueueLoad {
       }
     });
     awaitAssignment(count, () -> {
-      var group = admin.describeShareGroups(List.of(topic)).all().get().get(topic);
+      var described = admin.describeShareGroups(List.of(group)).all().get().get(group);
       // A member that has every partition needs no newer assignment.
-      return group.members().stream()
-          .filter(one -> one.memberEpoch() == group.groupEpoch() || one.assignment().topicPartitions().size() == PARTITIONS)
+      return described.members().stream()
+          .filter(one -> one.memberEpoch() == described.groupEpoch() || one.assignment().topicPartitions().size() == PARTITIONS)
           .map(one -> one.assignment().topicPartitions()).toList();
     });
   }

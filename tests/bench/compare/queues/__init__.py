@@ -59,9 +59,13 @@ def _has_ordered_queues(turn: Turn) -> bool:
 
 
 def ordered_drain(turn: Turn) -> None:
-    _rate(turn, "keyed-drain", "4 consumers drain 10,000 keys, unordered")
-    if _has_ordered_queues(turn):
-        _rate(turn, "ordered-drain", "4 consumers drain 10,000 keys, ordered")
+    if not _has_ordered_queues(turn):
+        return
+
+    figures = _run(turn, "ordered-drain")
+    name = f"{ROW}4 consumers drain 10,000 keys"
+    turn.record(f"{name}, unordered", "records/s", figures["unordered_records_per_s"], cpu_s_per_gb=figures["unordered_cpu_s_per_gb"])
+    turn.record(f"{name}, ordered", "records/s", figures["records_per_s"], cpu_s_per_gb=figures["cpu_s_per_gb"])
 
 
 def ordered_slow(turn: Turn) -> None:
