@@ -144,6 +144,12 @@ impl Delivery {
         self.check_invariants();
     }
 
+    /// Whether the order of each key is being kept.
+    #[must_use]
+    pub fn is_ordered(&self) -> bool {
+        self.order.is_some()
+    }
+
     fn unread_order(&self) -> Order {
         let open = self
             .available

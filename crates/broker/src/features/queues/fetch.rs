@@ -416,10 +416,7 @@ impl Pass<'_> {
             return Ok(ReadOutcome::NoRoom);
         };
 
-        let read =
-            queues
-                .fetching
-                .read_range(partition, wanted.clone(), asked_bytes, self.isolation);
+        let read = queues.read_for(source, &wanted, asked_bytes, self.isolation);
         let mut batches = match read.await? {
             Ok(batches) => batches,
             Err(load) => {

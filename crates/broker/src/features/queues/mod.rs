@@ -18,6 +18,7 @@ mod leader;
 mod progress;
 mod purge;
 mod reading;
+mod recent;
 mod relay;
 mod reopening;
 mod report;
@@ -39,6 +40,7 @@ use tokio::sync::Semaphore;
 use self::assignment::Assignments;
 use self::decoded::DecodedBatches;
 use self::leader::LeaderState;
+use self::recent::RecentReads;
 use self::report::Counters;
 use self::sessions::Sessions;
 pub(crate) use self::starts::{
@@ -80,6 +82,7 @@ pub(crate) struct Queues {
     timers: Schedule,
     sessions: Sessions,
     decoded: Mutex<DecodedBatches>,
+    recent: Mutex<RecentReads>,
     assignments: Arc<Assignments>,
     dead_letter_writers: Semaphore,
     counters: Counters,
@@ -104,6 +107,7 @@ impl Queues {
             timers: Schedule::default(),
             sessions: Sessions::default(),
             decoded: Mutex::default(),
+            recent: Mutex::default(),
             assignments: Arc::default(),
             dead_letter_writers: Semaphore::new(DEAD_LETTER_WRITERS),
             counters: Counters::default(),

@@ -8,12 +8,17 @@ use std::sync::Arc;
 use floe_model::limits::BATCH_BYTES_MAX;
 use floe_model::{Offset, RaftGroupId};
 use floe_queue::{Acquired, KeyHash, KeyedRecord, Keys, Read};
-use floe_record::{Compression, IndexedBatch, Limits, StampedBatch, retain_records};
+use floe_record::{
+    Compression, IndexedBatch, Limits, RecordKey, StampedBatch, retain_records, visit_keys,
+};
 
 use super::Queues;
 use super::decoded::{BatchKey, DecodedBatches};
 use super::fetch::Source;
+use super::recent::LogView;
+use crate::core::remote::Load;
 use crate::error::Error;
+use crate::features::fetch::Isolation;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
 pub(super) const LIMITS: Limits = Limits {
@@ -79,6 +84,40 @@ impl InlineWork {
 }
 
 impl Queues {
+    /// Reads the first of the wanted offsets. The inner error is a download to wait for.
+    pub(super) async fn read_for(
+        &self,
+        source: &Source,
+        wanted: &Range<Offset>,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Result<Result<Vec<StampedBatch>, Load>, Error> {
+        let leader = &source.leader;
+        let partition = &*leader.partition;
+        let read = self
+            .fetching
+            .read_range(partition, wanted.clone(), bytes_max, isolation);
+        if leader.query(source.id, |it| Some(it.is_ordered())) != Some(true) {
+            return read.await;
+        }
+
+        let now = self.core.env.clock.now();
+        let view = LogView {
+            group: partition.group(),
+            epoch: leader.epoch,
+            isolation,
+        };
+        if let Some(batches) = self.recent.lock().get(view, wanted, bytes_max, now) {
+            return Ok(Ok(batches));
+        }
+
+        let outcome = read.await?;
+        if let Ok(batches) = &outcome {
+            self.recent.lock().insert(view, wanted.start, batches, now);
+        }
+        Ok(outcome)
+    }
+
     /// Describes the batches that a read of the wanted offsets has returned, with their keys if the queue needs those.
     pub(super) async fn describe_for(
         &self,
@@ -164,8 +203,14 @@ impl Queues {
 
             work.add(batch).await;
             let count_max = KEYS_MAX - keys.keyed.len();
-            let list = move |decoded: &IndexedBatch| keys_from(decoded, from, count_max);
-            match self.inspect(group, batch, list).await? {
+            let keyed = if is_light(batch) {
+                light_keys_from(batch, from, count_max)
+            } else {
+                let list = move |decoded: &IndexedBatch| keys_from(decoded, from, count_max);
+                self.inspect(group, batch, list).await?
+            };
+
+            match keyed {
                 Some(keyed) => keys.keyed.extend(keyed),
                 None => keys
                     .undecodable
@@ -337,6 +382,23 @@ fn keys_from(decoded: &IndexedBatch, from: Offset, count_max: usize) -> Vec<Keye
         Some(KeyedRecord { key, offset })
     });
     keyed.take(count_max).collect()
+}
+
+/// Like [`keys_from`], but without copying the batch. Returns `None` if it is malformed.
+fn light_keys_from(
+    batch: &StampedBatch,
+    from: Offset,
+    count_max: usize,
+) -> Option<Vec<KeyedRecord>> {
+    let mut keyed = Vec::new();
+    let visited = visit_keys(batch, &LIMITS, |RecordKey { offset, key, .. }| {
+        if let Some(key) = key.filter(|_| offset >= from && keyed.len() < count_max) {
+            let key = KeyHash::of(key);
+            keyed.push(KeyedRecord { key, offset });
+        }
+    });
+
+    visited.ok().map(|()| keyed)
 }
 
 /// Builds a batch of only the wanted records, without the cache.
