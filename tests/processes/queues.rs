@@ -132,6 +132,13 @@ fn a_worker_of_an_ordered_queue_retries_in_order_and_the_doctor_names_a_stuck_ke
     let first = run("consume steps --partition 0 --offset 3 -n 1 -o json", &[]);
     assert!(first.contains("order-3"), "{first}");
 
+    let altered = run_at(&cluster, "topic alter steps --partitions 2 --dry-run", &[]);
+    let warning = String::from_utf8_lossy(&altered.stderr);
+    assert!(
+        warning.contains("the ordered queue 'notifier'"),
+        "{warning}"
+    );
+
     run("queue purge notifier --yes", &[]);
     floe_testkit::eventually_blocking("the end of the finding", || {
         !run("doctor", &[]).contains("order-3")

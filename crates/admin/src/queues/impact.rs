@@ -11,15 +11,13 @@ use floe_client::{
     Admin, AffectedTopic, AlterTopicPreview, Error, ErrorKind, Offset, PartitionIndex,
     QueueDescription, QueueProgress, QueueTopic, TopicDefaultsPreview, TopicName,
 };
-use futures::{FutureExt as _, StreamExt as _};
+use futures::FutureExt as _;
 use serde::Serialize;
 
+use super::all::describe_all;
 use super::check::{PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, queue_settings};
 use crate::gaps::{Gaps, NO_LEADER_ANSWERED, Subject};
 use crate::offsets::{LogPosition, find_group_offsets};
-
-/// The number of queues that are described at the same time.
-const DESCRIBED_AT_ONCE: usize = 16;
 
 /// The records of a topic that a change removes, or makes a queue skip.
 #[derive(Clone, Debug)]
@@ -298,31 +296,8 @@ impl QueueImpact {
         mut change: TopicsChange,
         now_ms: i64,
     ) -> Result<(), Error> {
-        let names = match admin.queues().await {
-            Ok(names) => names,
-            // A cluster of a release without queues has none.
-            Err(error) if error.kind() == ErrorKind::Incompatible => return Ok(()),
-            Err(error) if error.access().is_some() => return Ok(()),
-            Err(error) => return Err(error),
-        };
-
-        let mut requests = Vec::new();
-        for name in names {
-            requests.push(admin.describe_queue(name.to_string()).boxed());
-        }
-        let mut responses = futures::stream::iter(requests).buffered(DESCRIBED_AT_ONCE);
         let mut queues = Vec::new();
-        let mut outcome = Ok(());
-        while let Some(response) = responses.next().await {
-            match response {
-                Ok(queue) => queues.push(queue),
-                Err(error) if error.access().is_some() || error.kind() == ErrorKind::NotFound => {}
-                Err(error) => {
-                    outcome = Err(error);
-                    break;
-                }
-            }
-        }
+        let outcome = describe_all(admin, &mut queues).await;
 
         let mut checker = QueueChecker::new(admin.clone());
         for queue in &queues {

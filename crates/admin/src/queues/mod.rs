@@ -1,11 +1,13 @@
 //! Describes and creates queues, and checks and previews the changes that affect their jobs.
 
+mod all;
 mod check;
 mod creation;
 mod document;
 mod impact;
 mod moves;
 
+pub use all::ordered_queues_of;
 pub use check::{
     PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,
 };

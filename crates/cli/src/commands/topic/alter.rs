@@ -1,7 +1,7 @@
 //! `floe topic alter`: changes the settings, the partitions or the replication factor of a topic, or previews the change.
 
 use clap::Args;
-use floe_admin::queues::{QueueImpact, SettingEdits};
+use floe_admin::queues::{QueueImpact, SettingEdits, ordered_queues_of};
 use floe_client::{Admin, AlterTopicRequest, Error, ErrorKind, TopicInfo, TopicName};
 use floe_process::failure::CommandError;
 use floe_process::stderr::say;
@@ -75,6 +75,9 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
     }
 
     let connection = Connection::open(&args.connect).await?;
+    if args.partitions.is_some() {
+        Box::pin(warn_of_ordered_queues(&connection, &topic)).await;
+    }
     if args.dry_run {
         return Box::pin(dry_run(&connection, &topic, &args, &pairs)).await;
     }
@@ -126,6 +129,16 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
         say(saved.line());
     }
     show_altered(&connection, &info, &args, &pairs, &warning.impact).await
+}
+
+async fn warn_of_ordered_queues(connection: &Connection, topic: &TopicName) {
+    let admin = connection.client.admin().timeout(preview::WARNING_TIMEOUT);
+
+    for queue in ordered_queues_of(&admin, topic).await {
+        say(format_args!(
+            "warning: added partitions move most keys, whose new records can overtake their unfinished ones in the ordered queue '{queue}'"
+        ));
+    }
 }
 
 async fn show_altered(
