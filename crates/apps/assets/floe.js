@@ -50,6 +50,8 @@ const OVERTAKE_AFTER_MS = 500;
 /** After this long without a response, a key's newest sample is posted again. It is half of the 3 seconds that a recovery may take. */
 const REPOST_AFTER_MS = 1500;
 const TRACK_RETRY_MS = 250;
+/** The longest wait for a slow server, before a post is overtaken or repeated. */
+const PATIENCE_MAX_MS = 8000;
 /** The older samples in a post are halved down to this number while the network is too slow for them. */
 const BACKLOG_SAMPLES_MIN = 5;
 /** What one watch remembers of the samples that it has delivered. This is enough for about 50,000 keys with positions. */
@@ -679,6 +681,11 @@ class Tracker {
   #lastPost = null;
   #nextPostAtMs = 0;
   #backlogMax = BATCH_RECORDS_MAX;
+  /**
+   * Twice the duration of the last post that the other side has ended. An overloaded server would never recover from a new connection
+   * per sample, so a post is not overtaken for this long. Each post keeps the value from its start, which its own outage cannot raise.
+   */
+  #patienceMs = 0;
   #failures = 0;
   #lastCode;
   #timer;
@@ -771,7 +778,7 @@ class Tracker {
     if (!this.#posts.includes(this.#lastPost)) return true;
 
     const patienceMs = this.#posts.length < TRACK_POSTS_MAX ? OVERTAKE_AFTER_MS : REPOST_AFTER_MS;
-    return nowMs >= this.#lastPost.startedAtMs + patienceMs;
+    return nowMs >= this.#lastPost.startedAtMs + Math.max(patienceMs, this.#lastPost.patienceMs);
   }
 
   /** Whether a key's newest sample needs a post of its own. */
@@ -814,7 +821,8 @@ class Tracker {
 
     const tracks = [...new Set(samples.map((sample) => sample.track))];
     const finalTracks = tracks.filter((track) => track.isQuiet && !this.#hasOpenRecord(track.key) && samples.includes(track.newest));
-    const post = { startedAtMs: performance.now(), hasBacklog: samples.length > tracks.length, request: new AbortController() };
+    const hasBacklog = samples.length > tracks.length;
+    const post = { startedAtMs: performance.now(), patienceMs: this.#patienceMs, hasBacklog, request: new AbortController() };
 
     this.#posts.push(post);
     this.#lastPost = post;
@@ -823,6 +831,10 @@ class Tracker {
     for (const track of tracks) Object.assign(track, { postsInFlight: track.postsInFlight + 1, lastPost: post, isLast: false });
 
     await this.#write(post, samples);
+
+    const durationMs = performance.now() - post.startedAtMs;
+    const isUnanswered = post.request.signal.aborted || durationMs >= START_TIMEOUT_MS;
+    if (!isUnanswered) this.#patienceMs = Math.min(2 * durationMs, PATIENCE_MAX_MS);
 
     this.#posts = this.#posts.filter((other) => other !== post);
     for (const sample of samples) sample.postsInFlight -= 1;
@@ -842,15 +854,16 @@ class Tracker {
     abandoned.request.abort();
   }
 
-  /** Delays the next post after a failure. Only errors that need an operator, such as a missing topic, delay it by more than a second. */
-  #pace({ retriedError: error }) {
+  /** Delays the next post after a failure. Only a slow server, and errors that need an operator, delay it by more than a second. */
+  #pace({ retriedError: error, patienceMs }) {
     if (error && error.code !== this.#lastCode) console.warn(`floe.js will repeat a sample: ${error.message}`);
     this.#lastCode = error?.code;
     this.#failures = error ? this.#failures + 1 : 0;
     if (!error) return;
 
     const waitMaxMs = error.retriable || error.code === "bad_response" ? RETRY_MS : RETRY_MAX_MS;
-    this.#nextPostAtMs = performance.now() + backoffMs(TRACK_RETRY_MS, this.#failures - 1, waitMaxMs);
+    const waitMs = Math.max(backoffMs(TRACK_RETRY_MS, this.#failures - 1, waitMaxMs), backoffMs(Math.min(patienceMs, this.#patienceMs), 0));
+    this.#nextPostAtMs = performance.now() + waitMs;
   }
 
   async #write(post, samples, renewedCodes) {

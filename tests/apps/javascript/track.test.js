@@ -59,6 +59,42 @@ for (const fault of ["down", "silent", "reset"]) {
   });
 }
 
+test("after a stall in which posts were held, the newest sample is written within 2 seconds", async (context) => {
+  const world = new World(context);
+
+  for (const seconds of [2, 3, 5, 8, 12]) {
+    const floe = world.connect();
+    const key = `after ${seconds}`;
+    await floe.track("t", key, 1);
+
+    const endMs = world.nowMs + 1000 * seconds;
+    world.fate = () => (world.nowMs < endMs ? { upMs: endMs - world.nowMs, refusal: { status: 503, code: "late" } } : {});
+    floe.track("t", key, 2);
+    await world.pass(seconds + 2);
+
+    assert.equal(world.values(key).at(-1), 2, key);
+  }
+});
+
+test("the posts to a slow server stop overtaking each other until it is fast again", async (context) => {
+  const world = new World(context);
+  const floe = world.connect();
+  world.fate = () => ({ downMs: 3000 });
+  await ride(world, floe, range(1, 20));
+
+  world.inFlightMax = 0;
+  await ride(world, floe, range(21, 40));
+  assert.equal(world.inFlightMax, 1);
+
+  world.fate = healthy;
+  await ride(world, floe, range(41, 50));
+  assert.deepEqual(distinct(world.values()), range(1, 50));
+
+  once(world, { fault: "silent" });
+  await ride(world, floe, [51, 52]);
+  assert.equal(world.values().at(-1), 52);
+});
+
 test("a post without a response does not delay the next sample", async (context) => {
   const world = new World(context);
   once(world, { fault: "silent" });

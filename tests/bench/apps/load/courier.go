@@ -19,6 +19,7 @@ const (
 	repostAfter   = 1500 * time.Millisecond
 	retryFirst    = 250 * time.Millisecond
 	retryMax      = time.Second
+	patienceMax   = 8 * time.Second
 	batchMax      = 100
 	// The time from a post to its deadline, and until it can no longer be written.
 	transit  = 3 * time.Second
@@ -38,6 +39,8 @@ type sample struct {
 type post struct {
 	samples   []*sample
 	startedAt time.Duration
+	// The courier's patience when this post began.
+	patience time.Duration
 	// No other post could still be written when this one began.
 	isFinal bool
 	abandon context.CancelFunc
@@ -68,6 +71,7 @@ type courier struct {
 
 	knowsTime              bool
 	failedPosts            int
+	patience               time.Duration
 	nextPostAt, harmlessAt time.Duration
 }
 
@@ -128,7 +132,7 @@ func (c *courier) dueSamples() []*sample {
 	if len(c.posts) == postsMax {
 		patience = repostAfter
 	}
-	if isOvertaking && now < c.lastPost.startedAt+patience {
+	if isOvertaking && now < c.lastPost.startedAt+max(patience, c.lastPost.patience) {
 		return nil
 	}
 
@@ -164,7 +168,7 @@ func (c *courier) start(samples []*sample) {
 	}
 
 	ctx, abandon := context.WithTimeout(context.Background(), requestTimeout)
-	p := &post{samples: samples, startedAt: c.now(), isFinal: c.isQuiet(), abandon: abandon}
+	p := &post{samples: samples, startedAt: c.now(), patience: c.patience, isFinal: c.isQuiet(), abandon: abandon}
 	if last := len(c.idle) - 1; last >= 0 {
 		p.connection = c.idle[last]
 		c.idle = c.idle[:last]
@@ -223,6 +227,9 @@ func (c *courier) finish(p *post) {
 	c.posts = slices.DeleteFunc(c.posts, func(other *post) bool { return other == p })
 	c.unfinished--
 	c.knowsTime = p.err == nil
+	if !errors.Is(p.err, context.Canceled) && !errors.Is(p.err, context.DeadlineExceeded) {
+		c.patience = min(2*(c.now()-p.startedAt), patienceMax)
+	}
 	for _, s := range p.samples {
 		s.postsInFlight--
 	}
@@ -254,7 +261,7 @@ func (c *courier) retryLater(p *post) {
 	c.idle = slices.DeleteFunc(c.idle, func(idle *connection) bool { return idle.server != c.server.Load() })
 
 	if p == c.lastPost {
-		wait := min(retryFirst<<min(c.failedPosts, 8), retryMax)
+		wait := max(min(retryFirst<<min(c.failedPosts, 8), retryMax), min(p.patience, c.patience))
 		c.nextPostAt = c.now() + wait - time.Duration(rand.Int63n(int64(wait/2)))
 		c.failedPosts++
 	}
