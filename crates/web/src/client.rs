@@ -46,7 +46,6 @@ impl Origin {
     ///
     /// # Errors
     /// The server cannot be reached, or its certificate is refused.
-    #[must_use]
     pub fn connect<'a>(&'a self, env: &'a Env) -> BoxFuture<'a, Result<Stream, ExchangeError>> {
         let connecting = async move {
             let addr = self.addr.as_str();

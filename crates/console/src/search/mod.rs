@@ -104,6 +104,17 @@ struct ScanResult {
 }
 
 impl ScanResult {
+    fn new(range: ScanRange) -> Self {
+        Self {
+            range,
+            found: VecDeque::new(),
+            found_bytes: 0,
+            records: 0,
+            unreadable: 0,
+            bytes: 0,
+        }
+    }
+
     fn add(&mut self, verdict: Verdict, message: Message) {
         match verdict {
             Verdict::Match => {
@@ -361,14 +372,7 @@ impl Search<'_> {
             topic: self.topic.clone(),
             partition: range.partition,
         };
-        let mut scanned = ScanResult {
-            range,
-            found: VecDeque::new(),
-            found_bytes: 0,
-            records: 0,
-            unreadable: 0,
-            bytes: 0,
-        };
+        let mut scanned = ScanResult::new(range);
         let mut next = begin;
         let mut unread_end = begin;
         while next < end {

@@ -201,7 +201,7 @@ fn decompress(codec: &[u8], block: &[u8]) -> Result<Vec<u8>, AvroError> {
         // A checksum follows the compressed bytes.
         b"snappy" => block.split_last_chunk::<4>().and_then(|(compressed, _)| {
             let len_bytes = snap::raw::decompress_len(compressed).ok()?;
-            let fitting = Some(compressed).filter(|_| len_bytes <= BLOCK_BYTES_MAX)?;
+            let fitting = (len_bytes <= BLOCK_BYTES_MAX).then_some(compressed)?;
             snap::raw::Decoder::new().decompress_vec(fitting).ok()
         }),
         other => return Err(AvroError::Codec(String::from_utf8_lossy(other).into())),

@@ -65,14 +65,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
             args.connect.here()
         )));
     }
-    let pairs = settings::pairs(&args.set)?;
-    for key in &args.unset {
-        settings::check_key(key)?;
-    }
-    if let Some((key, _)) = pairs.iter().find(|(key, _)| args.unset.contains(key)) {
-        let what = format!("'{key}' is both in --set and in --unset");
-        return Err(CommandError::usage(what).next("pass it only once:  floe topic alter --help"));
-    }
+    let pairs = checked_pairs(&args)?;
 
     let connection = Connection::open(&args.connect).await?;
     if args.partitions.is_some() {
@@ -129,6 +122,20 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), CommandError> {
         say(saved.line());
     }
     show_altered(&connection, &info, &args, &pairs, &warning.impact).await
+}
+
+/// The pairs of `--set`, unless a key is invalid or is also in `--unset`.
+fn checked_pairs(args: &AlterArgs) -> Result<Vec<(String, String)>, CommandError> {
+    let pairs = settings::pairs(&args.set)?;
+    for key in &args.unset {
+        settings::check_key(key)?;
+    }
+
+    if let Some((key, _)) = pairs.iter().find(|(key, _)| args.unset.contains(key)) {
+        let what = format!("'{key}' is both in --set and in --unset");
+        return Err(CommandError::usage(what).next("pass it only once:  floe topic alter --help"));
+    }
+    Ok(pairs)
 }
 
 async fn warn_of_ordered_queues(connection: &Connection, topic: &TopicName) {
