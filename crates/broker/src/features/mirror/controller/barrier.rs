@@ -127,6 +127,9 @@ fn failovers(view: &View<'_>, state: &State) -> usize {
 }
 
 /// The first partition that still follows the source, and has not reached its end.
+///
+/// Only `state` decides whether it still follows. A deposed controller can learn that a partition has ended before it learns
+/// of the failover that forbids it to store positions.
 fn first_awaited(
     state: &State,
     ends: &SourceEnds,
@@ -141,7 +144,7 @@ fn first_awaited(
         }
 
         match (progress.get(&key), end) {
-            (Some(copy), _) if copy.has_ended || copy.is_stopped => {}
+            (Some(copy), _) if copy.is_stopped => {}
             (Some(copy), Some(end)) if copy.end >= end => {}
             (_, Some(_)) => awaited = awaited.or(Some(key)),
             (_, None) => {
