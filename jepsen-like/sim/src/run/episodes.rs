@@ -198,6 +198,11 @@ impl Stage {
     }
 
     fn slow_down_all(&mut self, sim: &mut Sim<'_>, stall_ms: u64) -> turmoil::Result {
+        // After the earlier faults, a leadership can return in several steps, which the slow disks would be blamed for.
+        self.poll(sim, SETTLE_LIMIT, |stage| {
+            stage.servers.iter().all(sees_preferred_leaders)
+        })?;
+
         let leaders = |stage: &Self| stage.servers.iter().flat_map(led).collect::<Vec<_>>();
         let before = leaders(self);
         for server in self.servers.clone() {
@@ -305,4 +310,22 @@ fn led(server: &Server) -> Vec<(u32, LeaderEpoch)> {
         Some((one.partition.0, epoch))
     })
     .collect()
+}
+
+/// Whether each of the server's partitions of the topic is led by its preferred replica.
+fn sees_preferred_leaders(server: &Server) -> bool {
+    let (Some(broker), Some(status)) = (server.broker(), server.status()) else {
+        return false;
+    };
+    let state = broker.metadata_state();
+
+    let mut ours = status
+        .partitions
+        .iter()
+        .filter(|one| one.topic.as_str() == TOPIC);
+    ours.all(|one| {
+        let topic = state.topic_named(&one.topic);
+        let partition = topic.and_then(|topic| topic.partition(one.partition));
+        partition.is_some_and(|it| it.replica_set.preferred_leader() == one.leader)
+    })
 }
