@@ -50,8 +50,8 @@ const OVERTAKE_AFTER_MS = 500;
 /** After this long without a response, a key's newest sample is posted again. It is half of the 3 seconds that a recovery may take. */
 const REPOST_AFTER_MS = 1500;
 const TRACK_RETRY_MS = 250;
-/** The longest wait for a slow server, before a post is overtaken or repeated. */
-const PATIENCE_MAX_MS = 8000;
+/** The longest wait for a slow server. Silence may also be an outage, so this is below the 3 seconds that a recovery may take. */
+const PATIENCE_MAX_MS = 2500;
 /** The older samples in a post are halved down to this number while the network is too slow for them. */
 const BACKLOG_SAMPLES_MIN = 5;
 /** What one watch remembers of the samples that it has delivered. This is enough for about 50,000 keys with positions. */

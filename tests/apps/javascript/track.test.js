@@ -76,10 +76,32 @@ test("after a stall in which posts were held, the newest sample is written withi
   }
 });
 
+test("after a slow post and an outage, the newest sample is written within 3 seconds", async (context) => {
+  const world = new World(context);
+
+  for (const seconds of [0.1, 1, 5, 9, 120]) {
+    const floe = world.connect();
+    const key = `after ${seconds}`;
+    await floe.track("t", key, 0);
+
+    world.fate = () => ({ downMs: 4000 });
+    floe.track("t", key, 1);
+    await world.pass(12);
+
+    world.fate = () => ({ fault: "silent" });
+    floe.track("t", key, 2);
+    await world.pass(seconds);
+
+    world.fate = healthy;
+    await world.pass(3);
+    assert.equal(world.values(key).at(-1), 2, key);
+  }
+});
+
 test("the posts to a slow server stop overtaking each other until it is fast again", async (context) => {
   const world = new World(context);
   const floe = world.connect();
-  world.fate = () => ({ downMs: 3000 });
+  world.fate = () => ({ downMs: 2000 });
   await ride(world, floe, range(1, 20));
 
   world.inFlightMax = 0;

@@ -19,7 +19,7 @@ const (
 	repostAfter   = 1500 * time.Millisecond
 	retryFirst    = 250 * time.Millisecond
 	retryMax      = time.Second
-	patienceMax   = 8 * time.Second
+	patienceMax   = 2500 * time.Millisecond
 	batchMax      = 100
 	// The time from a post to its deadline, and until it can no longer be written.
 	transit  = 3 * time.Second
