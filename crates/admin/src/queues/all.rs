@@ -8,10 +8,10 @@ use futures::{FutureExt as _, StreamExt as _};
 const DESCRIBED_AT_ONCE: usize = 16;
 
 /// Adds the queues to `queues`, which after an error has only some of them.
-pub(super) async fn describe_all(
-    admin: &Admin,
-    queues: &mut Vec<QueueDescription>,
-) -> Result<(), Error> {
+///
+/// # Errors
+/// The queues cannot be listed, or one cannot be described.
+pub async fn describe_all(admin: &Admin, queues: &mut Vec<QueueDescription>) -> Result<(), Error> {
     let names = match admin.queues().await {
         Ok(names) => names,
         // A cluster of a release without queues has none.

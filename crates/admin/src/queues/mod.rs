@@ -7,7 +7,7 @@ mod document;
 mod impact;
 mod moves;
 
-pub use all::ordered_queues_of;
+pub use all::{describe_all, ordered_queues_of};
 pub use check::{
     PlannedTopics, QueueChecker, QueueProblemRow, SettingEdits, count_new_jobs, queue_settings,
 };

@@ -7,15 +7,13 @@
 use std::collections::BTreeMap;
 
 use floe_admin::offsets::{LogPosition, find_group_offsets};
-use floe_admin::queues::{DroppedJobs, QueueImpact, Removal, TopicsChange, queue_settings};
-use floe_client::{Admin, Error, ErrorKind, QueueDescription, TopicName};
-use futures::StreamExt as _;
+use floe_admin::queues::{
+    DroppedJobs, QueueImpact, Removal, TopicsChange, describe_all, queue_settings,
+};
+use floe_client::{Admin, Error, QueueDescription, TopicName};
 
 use super::check::CHECK_TIMEOUT;
 use crate::connect::connection::Connection;
-
-/// The number of queues that are described at the same time.
-const DESCRIBED_AT_ONCE: usize = 16;
 
 /// Examines removals that have not been made. The result has no conflicts, because the topics remain or come back.
 pub(crate) async fn count(
@@ -61,28 +59,6 @@ pub(crate) async fn count(
         impact.queues_unchecked = Some(error.to_string());
     }
     impact
-}
-
-/// Stops at the first failure, and leaves the queues that were described before it in `queues`.
-async fn describe_all(admin: &Admin, queues: &mut Vec<QueueDescription>) -> Result<(), Error> {
-    let names = match admin.queues().await {
-        Ok(names) => names,
-        // A cluster of a release without queues has none.
-        Err(error) if error.kind() == ErrorKind::Incompatible => return Ok(()),
-        Err(error) if error.access().is_some() => return Ok(()),
-        Err(error) => return Err(error),
-    };
-
-    let requests = names.iter().map(|it| admin.describe_queue(it.as_str()));
-    let mut responses = futures::stream::iter(requests).buffered(DESCRIBED_AT_ONCE);
-    while let Some(response) = responses.next().await {
-        match response {
-            Ok(queue) => queues.push(queue),
-            Err(error) if error.access().is_some() || error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 fn sends_letters_to(queue: &QueueDescription, topic: &TopicName) -> bool {
