@@ -40,7 +40,7 @@ COPY --from=build /image /
 LABEL org.opencontainers.image.title="Floe" \
       org.opencontainers.image.description="A Kafka-compatible, Raft-replicated event-streaming broker" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="0.1.2"
+      org.opencontainers.image.version="0.1.3"
 ENV PATH=/usr/bin
 USER 10001:10001
 WORKDIR /var/lib/floe
