@@ -17,7 +17,7 @@ def sign_token(role: str, order: int) -> str:
     """This trusts any caller. A real backend takes the user from its login session, and checks that the order is theirs."""
     key = f"delivery-{order}"
     if role == "courier":
-        user = f"courier-{order % 3 + 1}"
+        user = f"courier-{order % 100}"
         grants = [{"topic": "positions", "key": key, "allow": ["write"]}]
     else:
         user = f"customer-{order}"

@@ -28,19 +28,25 @@ def consume_positions(group: str, handle: Callable[[list[Position]], None]) -> N
     with closing(Consumer(settings)) as consumer:
         consumer.subscribe(["positions"])
         while True:
-            if records := consumer.consume(500, timeout=0.1):
+            if records := next_records(consumer):
                 handle(valid_positions(records))
+
                 # The commit follows the work, so a crash repeats records instead of losing them.
-                consumer.commit(asynchronous=True)
+                # It names each partition's last record, because it could otherwise include the next batch too.
+                for last in {record.partition(): record for record in records}.values():
+                    consumer.commit(message=last, asynchronous=True)
+
+
+def next_records(consumer: Consumer) -> list[Message]:
+    messages = consumer.consume(500, timeout=0.1)
+    for error in filter(None, map(Message.error, messages)):
+        print(error, file=sys.stderr)
+    return [message for message in messages if not message.error()]
 
 
 def valid_positions(records: list[Message]) -> list[Position]:
     positions = []
     for record in records:
-        if record.error():
-            print(record.error(), file=sys.stderr)
-            continue
-
         try:
             positions.append(parse(record))
         except (KeyError, TypeError, ValueError, RecursionError) as error:

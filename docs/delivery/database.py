@@ -1,6 +1,7 @@
 """Connects to PostgreSQL or SQLite. The example's SQL works in both, with `?` for parameters."""
 
 import sqlite3
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,7 +14,10 @@ class Database:
         if DATABASE_URL:
             import psycopg
 
-            self.connection = psycopg.connect(DATABASE_URL)
+            try:
+                self.connection = psycopg.connect(DATABASE_URL)
+            except psycopg.Error as error:
+                sys.exit(f"Check DATABASE_URL, and that PostgreSQL is running: {error}")
         else:
             self.connection = sqlite3.connect(DATA / "delivery.db", timeout=60)
 

@@ -24,6 +24,7 @@ def notify(positions: list[Position]) -> None:
         due = [text for text, meters in STEPS.items() if position.meters_to_door() <= meters]
         [sent] = database.execute("SELECT count(*) FROM notified WHERE delivery = ?", [position.delivery]).fetchone()
 
+        # After a tunnel, several notifications can be due at once.
         for step in range(sent, len(due)):
             send(position.delivery, due[: step + 1])
             database.execute("INSERT INTO notified VALUES (?, ?) ON CONFLICT DO NOTHING", [position.delivery, step])

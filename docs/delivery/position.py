@@ -4,6 +4,7 @@ import json
 import math
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 from confluent_kafka import Message
 from settings import SOURCES
@@ -17,7 +18,7 @@ DOOR = json.loads((SOURCES / "public/route.json").read_text())[-1]
 class Position:
     delivery: str
     courier: str
-    # The phone's page numbers its positions. A retry has the same sender and sequence.
+    # The sender is one run of the courier's app, which numbers its positions. A retry has the same sender and sequence.
     sender: str
     sequence: int
     taken_ms: int
@@ -37,23 +38,23 @@ class Position:
 def parse(record: Message) -> Position:
     """Raises an error for anything but a position. The token vouches for the key and the courier, but the phone chooses the rest."""
     headers = {name: value.decode() for name, value in dict(record.headers() or []).items() if isinstance(value, bytes)}
-    if not headers["floe.app.sender"].isprintable():
-        raise ValueError("the sender has control characters")
-
     value = json.loads(record.value() or b"")
+    if not (is_within(value["lat"], -90, 90) and is_within(value["lon"], -180, 180)):
+        raise ValueError("the coordinates are invalid")
+
     return Position(
         delivery=(record.key() or b"").decode(),
         courier=headers["floe.app.user"],
-        sender=headers["floe.app.sender"],
+        # PostgreSQL's text cannot hold this character.
+        sender=headers["floe.app.sender"].replace("\0", "?"),
         sequence=int(headers["floe.app.sequence"]),
         taken_ms=int(headers["floe.app.taken_ms"]),
-        lat=number(value["lat"], -90, 90),
-        lon=number(value["lon"], -180, 180),
-        speed_kmh=None if value.get("speed_kmh") is None else number(value["speed_kmh"], 0, 300),
+        lat=value["lat"],
+        lon=value["lon"],
+        # Some phones report an unknown speed as -1.
+        speed_kmh=value["speed_kmh"] if is_within(value.get("speed_kmh"), 0, 300) else None,
     )
 
 
-def number(value: object, lowest: float, highest: float) -> float:
-    if not isinstance(value, int | float) or not lowest <= value <= highest:
-        raise ValueError(f"expected a number from {lowest} to {highest}")
-    return float(value)
+def is_within(value: Any, lowest: float, highest: float) -> bool:
+    return type(value) in (int, float) and bool(lowest <= value <= highest)

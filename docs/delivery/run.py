@@ -2,10 +2,12 @@
 
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
 
+from database import Database
 from settings import APPS_PORT, DATA, SHOP_PORT, SOURCES
 
 CONSUMERS = ["eta", "notify", "history"]
@@ -24,14 +26,22 @@ def floe(*arguments: str) -> None:
 
 
 def prepare() -> None:
-    """Creates the topics, the app server's settings and the key for tokens."""
+    """Checks the ports and the database, and creates the topics, the app server's settings and the key for tokens."""
     if not shutil.which("floe"):
         sys.exit("floe is not on the PATH")
-    floe("apply", str(SOURCES / "topics.toml"))
+    for port in (SHOP_PORT, APPS_PORT, APPS_PORT + 1):
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            sys.exit(f"Port {port} is taken. Stop the program that uses it, or set SHOP_PORT and APPS_PORT.")
 
     DATA.mkdir(exist_ok=True)
+    Database().connection.close()
+
+    floe("apply", str(SOURCES / "topics.toml"))
     if not (DATA / "signing.pem").exists():
         topics = ["--topic=positions", "--topic=deliveries", "--topic=notifications"]
+        # All writers hash keys alike, so the server needs to watch only one partition for each key.
         floe("apps", "init", "--config", APPS_CONFIG, "--assume-default-partitioner", *topics)
 
 

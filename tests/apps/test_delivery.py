@@ -6,6 +6,7 @@ import atexit
 import json
 import os
 import signal
+import subprocess
 import sys
 import tempfile
 import unittest
@@ -28,6 +29,11 @@ RECORD_MOVES = """marker => {
   window.moves = [];
   new MutationObserver(() => moves.push(marker.getAttribute("transform"))).observe(marker, { attributeFilter: ["transform"] });
 }"""
+# A consumer that prints the size of each batch, and finishes it when it gets a line.
+STEPWISE_CONSUMER = """
+from broker import consume_positions
+consume_positions("stepwise", lambda positions: input(f"{len(positions)}\\n"))
+"""
 CONSUMERS = ("eta", "notify", "history")
 
 
@@ -50,9 +56,9 @@ class Delivery(unittest.TestCase):
         environment = PORTS | {"PATH": f"{directory}:{os.environ['PATH']}", "DATABASE_URL": POSTGRES_URL}
         environment["FLOE_SERVER"] = ",".join(self.cluster.address(node) for node in self.cluster.nodes)
         environment["BOOTSTRAP_SERVERS"] = ",".join(self.cluster.address(node, "kafka") for node in self.cluster.nodes)
-        command = ["env", "-C", str(directory), *(f"{name}={value}" for name, value in environment.items()), sys.executable, str(SOURCES / "run.py")]
+        self.shell = ["env", "-C", str(directory), *(f"{name}={value}" for name, value in environment.items())]
 
-        self.example = Example(command, directory / "example.log")
+        self.example = Example([*self.shell, sys.executable, str(SOURCES / "run.py")], directory / "example.log")
         self.addCleanup(self.example.interrupt)
         self.example.wait_until_ready()
         until(lambda: self.stored_sequences() == [], "the table exists", ignoring=[psycopg.errors.UndefinedTable])
@@ -63,11 +69,13 @@ class Delivery(unittest.TestCase):
     def records(self) -> list[Any]:
         return [json.loads(line) for line in self.cluster.run("consume", "positions", "--until-end", "-o", "json").splitlines()]
 
+    def committed_records(self, group: str) -> int | None:
+        description = self.cluster.try_ask("group", "describe", group)
+        return sum(row["committed_offset"] or 0 for row in description["partitions"]) if description else None
+
     def wait_until_consumed(self) -> None:
         def is_consumed(group: str) -> bool:
-            description = self.cluster.try_ask("group", "describe", group)
-            committed = sum(row["committed_offset"] or 0 for row in description["partitions"]) if description else None
-            return committed == len(self.records())
+            return self.committed_records(group) == len(self.records())
 
         until(lambda: all(map(is_consumed, CONSUMERS)), "every group has committed every record", pause_s=0.5)
 
@@ -172,14 +180,54 @@ class Delivery(unittest.TestCase):
         view = f"CREATE VIEW positions AS FROM iceberg_scan('{home}/lake/positions')"
         self.assertEqual(json.loads(run("env", f"HOME={home}", "duckdb", "-json", "-c", view, "-f", SOURCES / "speed.sql")), speeds)
 
+    def test_a_batch_is_not_committed_before_it_is_handled(self) -> None:
+        count = 20_000
+        headers = {"floe.app.user": "courier-1", "floe.app.sender": "phone", "floe.app.sequence": "1", "floe.app.taken_ms": "0"}
+        record = {"key": "delivery-1", "value": json.dumps(ROUTE[0]), "headers": [{"key": name, "value": text} for name, text in headers.items()]}
+
+        self.assertEqual(self.example.interrupt(), 0)
+        run(*self.cluster.command("produce", "positions", "--input", "json"), text=f"{json.dumps(record)}\n" * count)
+
+        command = [*self.shell, f"PYTHONPATH={SOURCES}", "timeout", str(4 * LIMIT_S), sys.executable, "-u", "-c", STEPWISE_CONSUMER]
+        consumer = self.enterContext(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        self.addCleanup(consumer.terminate)
+        assert consumer.stdout
+
+        handled = 0
+        while handled < count:
+            batch_size = int(consumer.stdout.readline())
+            self.check_commit(handled)
+
+            print(file=consumer.stdin, flush=True)
+            handled += batch_size
+        self.check_commit(count)
+
+    def check_commit(self, handled: int) -> None:
+        until(lambda: (self.committed_records("stepwise") or 0) >= handled, "the previous batch is committed")
+        self.assertEqual(self.committed_records("stepwise"), handled)
+
+    def test_a_taken_port_or_a_missing_database_is_refused_before_anything_starts(self) -> None:
+        def refusal(*variables: str) -> str:
+            done = subprocess.run([*self.shell, *variables, sys.executable, str(SOURCES / "run.py")], capture_output=True, text=True, timeout=LIMIT_S, check=False)
+            self.assertEqual((done.returncode, done.stdout), (1, ""))
+            self.assertNotIn("Traceback", done.stderr)
+            return done.stderr
+
+        self.assertIn("set SHOP_PORT and APPS_PORT", refusal())
+
+        self.assertEqual(self.example.interrupt(), 0)
+        self.assertIn("Check DATABASE_URL", refusal(f"DATABASE_URL={POSTGRES_URL}-missing"))
+
     def test_invalid_records_are_skipped_and_text_stays_text(self) -> None:
         good = {"lat": 60.168, "lon": 24.9456, "speed_kmh": 20}
-        values = ["{", "null", "[]", "[" * 20_000, {}, good | {"lat": "60"}, good | {"lon": 1e308}, '{"lat": NaN, "lon": 0}', good | {"speed_kmh": -1}]
-        samples = [{"sender": "phone", "value": value} for value in values]
-        samples.append({"sender": "a\0b", "value": good | {"speed_kmh": None}})
+        fast = good | {"speed_kmh": 200}
+        invalid = ["{", "null", "[]", "[" * 20_000, {}, fast | {"lat": "60"}, fast | {"lat": True}, fast | {"lon": 1e308}]
+        invalid += ['{"lat": NaN, "lon": 0, "speed_kmh": 200}', {"lon": 24.9, "speed_kmh": 200}]
+        unknown_speeds = [good | {"speed_kmh": speed} for speed in (-1, 301, "18", None)]
+        senders = ["'); -- %s ?", "Zoë\u00a0👩\u200d🍳", "a\0b"]
 
-        awkward = "'); -- %s ?"
-        samples.append({"sender": awkward, "value": good})
+        samples = [{"sender": "phone", "value": value} for value in invalid + unknown_speeds]
+        samples += [{"sender": sender, "value": good} for sender in senders]
 
         token = httpx.get(f"{ORIGIN}/token/courier/delivery-17").text
         run(*self.cluster.command("produce", "positions", "--key", "delivery-17"), text=json.dumps(good))
@@ -189,7 +237,10 @@ class Delivery(unittest.TestCase):
             self.assertEqual(response.json()["records"][0]["status"], "written")
 
         self.wait_until_consumed()
-        self.assertEqual(postgres_rows("SELECT sender FROM positions"), [(awkward,)])
-        self.assertEqual(self.example.log.read_text().count("Skipped offset"), len(CONSUMERS) * len(samples))
+        rows = postgres_rows("SELECT sender, speed_kmh FROM positions ORDER BY sequence")
+        self.assertEqual(rows, [("phone", None)] * len(unknown_speeds) + [(senders[0], 20), (senders[1], 20), ("a?b", 20)])
+
+        # The record without headers is invalid too.
+        self.assertEqual(self.example.log.read_text().count("Skipped offset"), len(CONSUMERS) * (len(invalid) + 1))
         self.assertEqual(self.starts(), [1, 1, 1])
-        self.assertEqual([row["average_kmh"] for row in self.speeds()], [20])
+        self.assertEqual([(row["average_kmh"], row["samples"]) for row in self.speeds()], [(20, len(senders))])

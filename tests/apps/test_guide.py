@@ -123,14 +123,14 @@ class Guide(unittest.TestCase):
         self.assertEqual([process for process in example.process_ids() if Path(f"/proc/{process}").exists()], [])
 
         expected = sorted(sqlite_rows(self.directory, ALL_POSITIONS))
-        self.assertIn(("delivery-17", "phone", 1, "courier-3", 60.168, 24.9456, 18), expected)
+        self.assertIn(("delivery-17", "phone", 1, "courier-17", 60.168, 24.9456, 18), expected)
 
         self.start_example("DATABASE_URL", "postgres-example.log")
         until(lambda: sorted(postgres_rows(ALL_POSITIONS)) == expected, "PostgreSQL has the same rows", ignoring=[psycopg.errors.UndefinedTable])
 
     def analyze(self) -> None:
         # Chromium's locations have no speed, and the retry counts once.
-        answer = r"courier-3\W+[\d :-]+\W+18\.0\W+1\b"
+        answer = r"courier-17\W+[\d :-]+\W+18\.0\W+1\b"
         self.assertRegex(run(*self.next_command("floe query")), answer)
 
         install_duckdb_extensions(self.directory)
@@ -140,7 +140,9 @@ class Guide(unittest.TestCase):
         customer = Visitor(browser).page
         customer.goto(f"{ORIGIN}/customer.html?delivery=delivery-17")
         customer.locator("#courier").wait_for(state="visible")
+        customer.get_by_text(NOTIFICATIONS[0]).wait_for()
 
         run(*self.next_command("--tombstone"))
         customer.locator("#courier").wait_for(state="hidden")
         customer.get_by_text("No position").wait_for()
+        customer.get_by_text(NOTIFICATIONS[0]).wait_for(state="detached")
