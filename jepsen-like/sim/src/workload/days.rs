@@ -82,6 +82,8 @@ async fn create_topics(client: &Client) -> Checked {
             .config("cleanup.policy", policy)
             .config("key.index.enable", (topic == TABLE).to_string())
             .config("retention.ms", KEPT.as_millis().to_string())
+            // Under the default ratio, a tombstone's day would not begin until enough other records had followed it.
+            .config("min.cleanable.dirty.ratio", "0")
             .config("segment.ms", HOUR.as_millis().to_string())
             .send()
             .await?;
