@@ -31,7 +31,8 @@ class OverviewTest(unittest.TestCase):
             visitor.wait_until(lambda: re.search(r"reminders\s+0\s+62\s+delayed by 12 h", visitor.text(".first-queues")), "the delay is shown")
             page.locator(".traffic").wait_for()
             self.assertEqual(page.locator("main h2").all_inner_texts()[:2], ["Needs attention", "Traffic"])
-            self.assertNotIn("reminders", visitor.text(".attention"))
+            # The queue's dead-letter topic is named, because no backup covers it.
+            self.assertNotRegex(visitor.text(".attention"), r"(?<!dlq\.)reminders")
 
             page.get_by_role("link", name="reminders", exact=True).click()
             visitor.wait_until(lambda: re.search(r"12 h after it was produced.*the oldest job is due at", visitor.text(".delay")), "the due time is shown")
