@@ -1,5 +1,6 @@
 """Generates tests/clients/matrix.md from the results of whole runs."""
 
+import difflib
 import os
 
 from .results import FAIL, GAP, GAPS, PASS
@@ -62,5 +63,6 @@ def publish(layout, results, section, write):
             file.write(new)
         print(f"wrote the table of clients into {path}")
         return 0
+    print("".join(difflib.unified_diff(page.splitlines(keepends=True), new.splitlines(keepends=True), n=0)))
     print(f"the table of clients in {path} is not what this run found; scripts/test-clients --write-matrix writes it")
     return 1
