@@ -6,7 +6,7 @@ triple=$machine-unknown-linux-gnu
 
 # Sets $tools to a Python environment with the linker and the Kafka client of the training.
 install_tools() {
-  local zig=0.15.2 zigbuild=0.24.1 kafka_client=2.16.2
+  local zig=0.15.2 zigbuild=0.24.1 kafka_client=2.17.0
   tools=$target/package-tools-$zig-$zigbuild-$kafka_client
 
   if [ ! -x "$tools/bin/cargo-zigbuild" ]; then

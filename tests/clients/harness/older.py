@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 # Several of these clients have no builds for newer versions of Python, and kafka-python 2.0.2 cannot be imported there.
 PYTHON = "python3.11"
-CODECS = ("cramjam==2.16.0", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.26.0")
+CODECS = ("cramjam==2.16.1", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.26.0")
 # Administration in these is another interface, which the drivers do not speak.
 ADMINISTRATION = frozenset({
     "list topics", "create topic", "create topic with configs", "describe topic", "describe configs", "alter configs",
