@@ -33,15 +33,19 @@ def consume_positions(group: str, handle: Callable[[list[Position]], None]) -> N
 
                 # The commit follows the work, so a crash repeats records instead of losing them.
                 # It names each partition's last record, because it could otherwise include the next batch too.
-                for last in {record.partition(): record for record in records}.values():
-                    consumer.commit(message=last, asynchronous=True)
+                last_records = {record.partition(): record for record in records}
+                for record in last_records.values():
+                    consumer.commit(message=record, asynchronous=True)
 
 
 def next_records(consumer: Consumer) -> list[Message]:
-    messages = consumer.consume(500, timeout=0.1)
-    for error in filter(None, map(Message.error, messages)):
-        print(error, file=sys.stderr)
-    return [message for message in messages if not message.error()]
+    records = []
+    for message in consumer.consume(500, timeout=0.1):
+        if error := message.error():
+            print(error, file=sys.stderr)
+        else:
+            records.append(message)
+    return records
 
 
 def valid_positions(records: list[Message]) -> list[Position]:

@@ -20,7 +20,10 @@ database.commit()
 
 def store(positions: list[Position]) -> None:
     for position in positions:
-        identity = [position.delivery, position.sender, position.sequence]
+        # PostgreSQL's text cannot hold a null character. Escaping keeps different senders apart.
+        sender = position.sender.replace("\\", "\\\\").replace("\0", "\\0")
+
+        identity = [position.delivery, sender, position.sequence]
         details = [position.courier, position.taken().isoformat(), position.lat, position.lon, position.speed_kmh]
         database.execute("INSERT INTO positions VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING", identity + details)
 

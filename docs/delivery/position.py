@@ -45,8 +45,7 @@ def parse(record: Message) -> Position:
     return Position(
         delivery=(record.key() or b"").decode(),
         courier=headers["floe.app.user"],
-        # PostgreSQL's text cannot hold this character.
-        sender=headers["floe.app.sender"].replace("\0", "?"),
+        sender=headers["floe.app.sender"],
         sequence=int(headers["floe.app.sequence"]),
         taken_ms=int(headers["floe.app.taken_ms"]),
         lat=value["lat"],

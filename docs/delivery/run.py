@@ -29,6 +29,7 @@ def prepare() -> None:
     """Checks the ports and the database, and creates the topics, the app server's settings and the key for tokens."""
     if not shutil.which("floe"):
         sys.exit("floe is not on the PATH")
+
     for port in (SHOP_PORT, APPS_PORT, APPS_PORT + 1):
         try:
             socket.create_server(("127.0.0.1", port)).close()

@@ -1,4 +1,4 @@
-/* The average speed per courier and hour, in DuckDB's SQL. It counts the same positions as position.py. */
+/* The average speed per courier and hour, in DuckDB's SQL. It skips invalid positions and speeds, as position.py does. */
 WITH records AS (
     -- Headers are bytes, which decode turns into text.
     SELECT floe_key, floe_value, map_from_entries(floe_headers) AS headers FROM positions WHERE json_valid(floe_value)

@@ -224,7 +224,7 @@ class Delivery(unittest.TestCase):
         invalid = ["{", "null", "[]", "[" * 20_000, {}, fast | {"lat": "60"}, fast | {"lat": True}, fast | {"lon": 1e308}]
         invalid += ['{"lat": NaN, "lon": 0, "speed_kmh": 200}', {"lon": 24.9, "speed_kmh": 200}]
         unknown_speeds = [good | {"speed_kmh": speed} for speed in (-1, 301, "18", None)]
-        senders = ["'); -- %s ?", "Zoë\u00a0👩\u200d🍳", "a\0b"]
+        senders = ["'); -- %s ?", "Zoë\u00a0👩\u200d🍳", "a\0b", "a\\0b"]
 
         samples = [{"sender": "phone", "value": value} for value in invalid + unknown_speeds]
         samples += [{"sender": sender, "value": good} for sender in senders]
@@ -238,7 +238,7 @@ class Delivery(unittest.TestCase):
 
         self.wait_until_consumed()
         rows = postgres_rows("SELECT sender, speed_kmh FROM positions ORDER BY sequence")
-        self.assertEqual(rows, [("phone", None)] * len(unknown_speeds) + [(senders[0], 20), (senders[1], 20), ("a?b", 20)])
+        self.assertEqual(rows, [("phone", None)] * len(unknown_speeds) + [(senders[0], 20), (senders[1], 20), ("a\\0b", 20), ("a\\\\0b", 20)])
 
         # The record without headers is invalid too.
         self.assertEqual(self.example.log.read_text().count("Skipped offset"), len(CONSUMERS) * (len(invalid) + 1))
