@@ -198,7 +198,7 @@ class Documentation(unittest.TestCase):
         self.assertIn("| a flood |", only_load)
 
     def test_the_manual_has_the_figures_of_the_full_results(self) -> None:
-        manual = (ROOT / "docs/benchmarks.md").read_text().partition("## Mirrors")[0]
+        manual = (ROOT / "docs/benchmarks.md").read_text()
         rows = [line for line in manual.splitlines() if line.startswith("| ")]
         number = re.compile(r"\d+(?:[,.]\d+)*")
 
