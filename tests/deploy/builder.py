@@ -92,7 +92,8 @@ class Stage:
 
     def run(self, command: str, log: Path) -> None:
         assert self.base != "scratch", "an empty image has no shell"
-        mounts = {name: Path("/", name) for name in ("usr", "etc", "bin", "lib", "lib64", "dev", "var/lib/dpkg")}
+        # The loader's cache in /etc can name libraries in /opt, such as those of a separately installed GCC.
+        mounts = {name: Path("/", name) for name in ("usr", "etc", "bin", "lib", "lib64", "opt", "dev", "var/lib/dpkg")}
         mounts["rust"] = Path(run("rustc", "--print", "sysroot").strip())
         mounts["cargo/registry"] = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry")
 
