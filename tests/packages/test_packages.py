@@ -10,7 +10,6 @@ import re
 import shutil
 import signal
 import subprocess
-import tarfile
 import tempfile
 import time
 import unittest
@@ -120,8 +119,7 @@ class Packages(unittest.TestCase):
         run("tar", "-xf", package("floe-*.image.tar"), "-C", image)
         [described] = json.loads((image / "manifest.json").read_text())
         for layer in described["Layers"]:
-            with tarfile.open(image / layer) as files:
-                files.extractall(root, numeric_owner=True)
+            run("tar", "--numeric-owner", "-xf", image / layer, "-C", root)
         return root, json.loads((image / described["Config"]).read_text())["config"]
 
     def test_the_program_needs_no_glibc_above_that_of_debian_11(self) -> None:
