@@ -78,6 +78,12 @@ async fn fill_and_free_followers(cluster: &Cluster, key: PartitionKey, leader: N
             finding(&broker, "disk_full").is_some_and(|one| one.what == full)
         })
         .await;
+
+        // A node remembers a full disk only if it samples its fitness meanwhile, as it does to describe itself.
+        eventually("the follower to describe itself", || async {
+            broker.node_states().await.is_ok()
+        })
+        .await;
         cluster.heal();
     }
 }
